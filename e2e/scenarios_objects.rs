@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::applications::{get, objects, wait_for_pods, within};
+use crate::applications::{config_map, get, objects, wait_for_pods, within};
 use crate::control_plane::{Member, fleet};
 use crate::federation::{Federation, SOON};
 use crate::wait;
@@ -97,4 +97,46 @@ fn objects_with_a_past_change_hands_without_a_restart() {
         if left.trim() == "application.core.oam.dev/finder" { Ok(()) } else { Err(left) }
     });
     assert_eq!(pods(member, "app=search"), running);
+}
+
+#[test]
+fn objects_outside_the_namespace_need_a_grant_of_the_hub_and_of_the_member() {
+    let member = fleet(1)[0];
+    let federation = Federation::start();
+    let _agent = federation.join(member, "eu");
+    federation.make_namespace("addons");
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "granted" } });
+    let class = json!({ "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": { "name": "granted" },
+        "provisioner": "example.com/disks" });
+    let mut settings = config_map("settings", "1");
+    settings["metadata"]["namespace"] = "granted".into();
+    let addon = objects("addons", "disks", json!([settings, class, namespace]), within(&["eu"]));
+
+    let refusal = federation.kubectl().args(["apply", "-f", "-"]).stdin(&addon).fails();
+    assert_eq!(refusal.matches("ClusterGrant").count(), 3, "{refusal}");
+
+    let kinds = json!([{ "group": "storage.k8s.io", "kind": "StorageClass" }]);
+    federation.apply(
+        &json!({ "apiVersion": "hub.hanse.dev/v1alpha1", "kind": "ClusterGrant", "metadata": { "name": "addons" },
+        "spec": { "namespaces": ["addons"], "kinds": kinds, "targetNamespaces": ["granted"] } }),
+    );
+    federation.apply(&addon);
+    federation.wait_until_status_says("addons", "disks", &["addons:hanse-executor", "forbidden"]);
+
+    let create = || member.kubectl().args(["create"]);
+    let rules = ["--verb=get,create,patch,delete", "--resource=storageclasses,namespaces,configmaps"];
+    create().args(["clusterrole", "addons"]).args(rules).ok();
+    create()
+        .args(["clusterrolebinding", "addons", "--clusterrole=addons", "--serviceaccount=addons:hanse-executor"])
+        .ok();
+    federation.wait_until_running("addons", "disks");
+    let exist = || {
+        [("storageclass", "granted"), ("configmap", "settings")]
+            .map(|(kind, name)| get(member, "granted", kind, name).is_some())
+    };
+    assert_eq!(exist(), [true, true]);
+
+    federation.kubectl().args(["delete", "clustergrant", "addons"]).ok();
+    federation.kubectl().namespace("addons").args(["delete", "application", "disks", "--wait=false"]).ok();
+    wait::until("the objects to be gone", SOON, || if exist() == [false, false] { Ok(()) } else { Err("they exist") });
 }

@@ -9,7 +9,7 @@ use crate::{
     flow::admit,
     hub::limits,
     kinds::{self, strict},
-    model::object::FieldErrorKind,
+    model::{Grant, object::FieldErrorKind},
     store::object,
 };
 
@@ -60,10 +60,22 @@ fn read(path: &Path) -> anyhow::Result<String> {
 /// An Application of a file, with what the hub would say of it.
 pub struct Checked {
     pub application: Value,
-    /// Why the hub would refuse it; empty where it would not.
-    pub faults: Vec<String>,
+    unknown_fields: Vec<String>,
     /// What the hub accepts with a warning.
     pub warnings: Vec<String>,
+}
+
+impl Checked {
+    /// Why a hub with these grants would refuse the Application; empty if it would not.
+    pub fn faults(&self, grants: &[Grant]) -> Vec<String> {
+        self.unknown_fields.iter().cloned().chain(faults(&self.application, grants)).collect()
+    }
+}
+
+/// The ClusterGrants of a file.
+pub fn grants(path: &Path) -> anyhow::Result<Vec<Grant>> {
+    let is_grant = |document: &&Value| document["kind"] == kinds::CLUSTER_GRANT.gvk.kind.as_str();
+    Ok(documents(path)?.iter().filter(is_grant).map(Grant::of).collect())
 }
 
 /// The Applications of a file. `namespace` is for those that name none; empty where it is not known.
@@ -81,15 +93,15 @@ pub fn applications(path: &Path, namespace: &str) -> anyhow::Result<Vec<Checked>
         let unknown = strict::unknown_fields(&kind.schema, &document, admit::FAULTS_MAX);
         // As the hub does before it validates: a null stands for an absent field.
         kind.schema.normalise(&mut document);
-        let faults = unknown.iter().map(ToString::to_string).chain(faults(&document)).collect();
+        let unknown_fields = unknown.iter().map(ToString::to_string).collect();
         let warnings = admit::warnings(&document).iter().map(ToString::to_string).collect();
-        checked.push(Checked { application: document, faults, warnings });
+        checked.push(Checked { application: document, unknown_fields, warnings });
     }
     Ok(checked)
 }
 
 /// What the hub would answer to a request that creates the Application.
-fn faults(application: &Value) -> impl Iterator<Item = String> {
+fn faults(application: &Value, grants: &[Grant]) -> impl Iterator<Item = String> {
     let kind = &*kinds::APPLICATION;
     let mut faults = kind.schema.validate(application, admit::FAULTS_MAX);
     faults.extend(kinds::check_metadata(kind, application));
@@ -97,7 +109,7 @@ fn faults(application: &Value) -> impl Iterator<Item = String> {
     // A namespace that is not known here is known to the hub.
     faults.retain(|fault| fault.path != "metadata.namespace" || fault.kind != FieldErrorKind::Required);
     let told: Vec<_> = faults.iter().map(|fault| fault.path.clone()).collect();
-    faults.extend(admit::admit(application, None).into_iter().filter(|fault| !told.contains(&fault.path)));
+    faults.extend(admit::admit(application, None, grants).into_iter().filter(|fault| !told.contains(&fault.path)));
     let too_large = limits::check_object_bytes(object::encode(application).len()).err();
     too_large.into_iter().chain(faults.into_iter().map(|fault| fault.to_string()))
 }
@@ -146,7 +158,7 @@ mod tests {
     fn all_that_is_wrong_is_told_at_once() {
         let text = "apiVersion: core.oam.dev/v1beta1\nkind: Application\nmetadata: {name: a}\nspec:\n  componets: []\n  \
                     components: [{name: a, type: worker, properties: {image: 5}}, {name: b, type: wroker}]\n";
-        let faults = applications(file(text).path(), "").unwrap().remove(0).faults;
+        let faults = applications(file(text).path(), "").unwrap().remove(0).faults(&[]);
         assert_eq!(faults.len(), 3, "{faults:?}");
         let other = applications(file("apiVersion: v1\nkind: Pod").path(), "").err().unwrap().to_string();
         assert!(other.contains("expected core.oam.dev/v1beta1 Application"), "{other}");
@@ -157,7 +169,7 @@ mod tests {
         for name in ["hello", "shop", "everywhere", "raw"] {
             let path = format!("{}/docs/examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
             let checked = applications(Path::new(&path), "default").unwrap();
-            assert!(matches!(&checked[..], [one] if one.faults.is_empty() && one.warnings.is_empty()), "{name}");
+            assert!(matches!(&checked[..], [one] if one.faults(&[]).is_empty() && one.warnings.is_empty()), "{name}");
         }
     }
 }

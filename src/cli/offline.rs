@@ -21,7 +21,7 @@ use crate::{
         whatif::drill::Tenant,
     },
     model::{
-        Application, Cluster, ObjectName, Placement, Policy, Uid,
+        Application, Cluster, Grant, ObjectName, Placement, Policy, Uid,
         application::Named,
         placement::{Row, Share},
         priority::PriorityClasses,
@@ -34,6 +34,7 @@ pub struct Known {
     applications: Vec<Placed>,
     classes: PriorityClasses,
     profiles: Profiles,
+    pub grants: Vec<Grant>,
 }
 
 /// An Application, as its status says where it is.
@@ -48,6 +49,7 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
     let (mut clusters, mut applications): (Vec<Cluster>, Vec<Value>) = (Vec::new(), Vec::new());
     let mut classes = PriorityClasses::default();
     let mut profiles = Profiles::default();
+    let mut grants = Vec::new();
     let mut names = BTreeSet::new();
     for document in input::documents(path)? {
         let name = document["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -60,6 +62,7 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
                 classes.0.insert(name, class);
             }
             Some("PlacementProfile") if !name.is_empty() => profiles.insert(&name, Profile::of(&document["spec"])),
+            Some("ClusterGrant") if !name.is_empty() => grants.push(Grant::of(&document)),
             Some("Cluster") if !name.is_empty() => {
                 if !names.insert(name.clone()) {
                     bail!("{} holds two clusters named {name:?}", path.display());
@@ -67,7 +70,8 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
                 clusters.push(cluster(path, name, document)?);
             }
             _ => bail!(
-                "{} holds an object that is no Cluster, Application, PlacementProfile or PriorityClass with a name: kind {}",
+                "{} holds an object that is no Cluster, Application, ClusterGrant, PlacementProfile or PriorityClass \
+                 with a name: kind {}",
                 path.display(),
                 document["kind"]
             ),
@@ -78,7 +82,7 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
         placed(&clusters, document).with_context(|| format!("application {name} in {}", path.display()))
     };
     let applications = applications.into_iter().map(placed).collect::<anyhow::Result<Vec<_>>>()?;
-    let mut known = Known { clusters, applications, classes, profiles };
+    let mut known = Known { clusters, applications, classes, profiles, grants };
     let neighbours = |own: &Placed| known.neighbours(&own.name.namespace, &own.named, &own.problem.policies);
     let neighbours: Vec<Neighbours> = known.applications.iter().map(neighbours).collect();
     for (placed, neighbours) in known.applications.iter_mut().zip(neighbours) {

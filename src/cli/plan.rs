@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     flow::{
+        admit::needs_grant,
         eligibility::Fleet,
         schedule::Problem,
         whatif::{
@@ -26,8 +27,9 @@ use crate::{
             account::{Account, account},
         },
     },
-    kinds::{PLACEMENT_REVIEW, application::confirmed_replicas},
-    model::{Application, ObjectName, Timestamp, application::Named},
+    kinds::{CLUSTER_GRANT, PLACEMENT_REVIEW, application::confirmed_replicas},
+    model::{Application, Grant, ObjectName, Timestamp, application::Named},
+    store::object::metadata_mut,
 };
 
 /// Show what would change if an Application were applied
@@ -68,14 +70,17 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
             decided(&name, &record)
         }
         (None, Some(filename)) => {
-            let input::Checked { application, faults, warnings } = application(filename, &args)?;
-            warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            let mut checked = application(filename, &args)?;
+            checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            let known = args.fleet.as_deref().map(offline::read).transpose()?;
+            let grants = grants(&args, known.as_ref(), &mut checked.application).await?;
+            let faults = checked.faults(&grants);
             if !faults.is_empty() {
                 return Ok(refuse(&faults));
             }
-            match &args.fleet {
-                Some(fleet) => offline(&args, fleet, application)?,
-                None => live(&args, application).await?,
+            match &known {
+                Some(known) => offline(&args, known, checked.application)?,
+                None => live(&args, checked.application).await?,
             }
         }
         (None, None) => bail!("-f or --replay is required"),
@@ -97,6 +102,26 @@ fn application(filename: &Path, args: &Args) -> anyhow::Result<input::Checked> {
     Ok(application)
 }
 
+/// The grants of the file or of the hub, if the Application needs one. Grants apply to namespaces, so an Application
+/// without a namespace gets the default one.
+async fn grants(args: &Args, known: Option<&offline::Known>, application: &mut Value) -> anyhow::Result<Vec<Grant>> {
+    if !needs_grant(application) {
+        return Ok(Vec::new());
+    }
+    let (grants, default) = match known {
+        Some(known) => (known.grants.clone(), "default".to_owned()),
+        None => {
+            let admin = args.connection.open().await?;
+            let list = admin.list(&CLUSTER_GRANT).await?;
+            (list["items"].as_array().into_iter().flatten().map(Grant::of).collect(), admin.namespace)
+        }
+    };
+    if let Some(metadata) = metadata_mut(application) {
+        metadata.entry("namespace").or_insert(default.into());
+    }
+    Ok(grants)
+}
+
 async fn live(args: &Args, application: Value) -> anyhow::Result<Account> {
     let admin = args.connection.open().await?;
     let own = application["metadata"]["namespace"].as_str().filter(|own| !own.is_empty());
@@ -104,15 +129,14 @@ async fn live(args: &Args, application: Value) -> anyhow::Result<Account> {
     admin.review(&PLACEMENT_REVIEW, &namespace, &json!({ "application": application })).await
 }
 
-fn offline(args: &Args, fleet: &Path, application: Value) -> anyhow::Result<Account> {
+fn offline(args: &Args, known: &offline::Known, application: Value) -> anyhow::Result<Account> {
     let application: Application = serde_json::from_value(application)?;
     let mut name = application.metadata.object_name();
     if name.namespace.is_empty() {
         name.namespace = args.namespace.clone().unwrap_or_else(|| "default".into());
     }
-    let known = offline::read(fleet)?;
     let now = Timestamp(jiff::Timestamp::now());
-    let record = record(&application, &name, &known, now)?;
+    let record = record(&application, &name, known, now)?;
     if let Some(path) = &args.record {
         let text = serde_json::to_string_pretty(&json!({"application": name.name, "record": record}))?;
         std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;

@@ -29,6 +29,10 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 
+    /// File with the ClusterGrants of the hub: the output of `kubectl get clustergrants -o yaml`
+    #[arg(long, value_name = "GRANTS.yaml")]
+    grants: Option<PathBuf>,
+
     /// Print the objects even if the hub would refuse the Application
     #[arg(long)]
     unchecked: bool,
@@ -47,7 +51,8 @@ enum Output {
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let checked = input::applications(&args.filename, &args.namespace)?;
     checked.iter().flat_map(|checked| &checked.warnings).for_each(|warning| eprintln!("warning: {warning}"));
-    let faults: Vec<_> = checked.iter().flat_map(|checked| checked.faults.clone()).collect();
+    let grants = args.grants.as_deref().map(input::grants).transpose()?.unwrap_or_default();
+    let faults: Vec<_> = checked.iter().flat_map(|checked| checked.faults(&grants)).collect();
     if args.unchecked {
         faults.iter().for_each(|fault| eprintln!("warning: the hub refuses the Application: {fault}"));
     } else if !faults.is_empty() {

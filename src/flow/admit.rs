@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
     kinds::{is_system_namespace, strict::Finding},
     model::{
-        Application, Component, FieldError,
+        Application, Component, FieldError, Grant,
         object::FieldErrorKind::{self, Duplicate, Forbidden, Invalid, Required, TooLong, TooMany, TypeInvalid},
         selector,
     },
@@ -50,9 +51,9 @@ pub const OBJECTS_MAX: usize = 5_000;
 pub const OBJECT_BYTES_MAX: usize = 1_000_000;
 
 /// All faults in order of their paths; empty if the Application is valid. The schema of the kind (unknown fields,
-/// types) is checked before. `old` is the Application that it replaces.
-pub fn admit(application: &Value, old: Option<&Value>) -> Vec<FieldError> {
-    let mut all = wrong(application);
+/// types) is checked before. `old` is the Application that it replaces; `grants` are those of all namespaces.
+pub fn admit(application: &Value, old: Option<&Value>, grants: &[Grant]) -> Vec<FieldError> {
+    let mut all = wrong(application, grants);
     all.extend(unsupported(application));
     let typed = |application: &Value| serde_json::from_value::<Application>(application.clone()).ok();
     if let Some((old, new)) = old.and_then(typed).zip(typed(application)) {
@@ -62,6 +63,12 @@ pub fn admit(application: &Value, old: Option<&Value>) -> Vec<FieldError> {
         }
     }
     ordered(all)
+}
+
+/// Whether the Application contains objects that [`admit`] refuses without a grant.
+pub fn needs_grant(application: &Value) -> bool {
+    Application::deserialize(application)
+        .is_ok_and(|application| objects::check_scope(&application, &[]).next().is_some())
 }
 
 /// Warnings about what a member may refuse: fields that only a newer Kubernetes may have. And properties without
@@ -76,7 +83,7 @@ pub fn warnings(application: &Value) -> Vec<Finding> {
     ordered(found).into_iter().map(|warning| Finding::new(format!("{}: {}", warning.path, warning.detail))).collect()
 }
 
-fn wrong(application: &Value) -> Vec<FieldError> {
+fn wrong(application: &Value, grants: &[Grant]) -> Vec<FieldError> {
     // Otherwise a list would be read as a map without fields.
     if !application.is_object() {
         return vec![FieldError::new("spec", Required, "")];
@@ -102,8 +109,8 @@ fn wrong(application: &Value) -> Vec<FieldError> {
     }
     // A field with a fault from rendering gets no second one.
     let told: BTreeSet<String> = faults.iter().map(|fault| fault.path.clone()).collect();
-    let written = objects::check_written(&application).faults;
-    faults.extend(written.into_iter().filter(|fault| !told.contains(&fault.path)));
+    let written = objects::check_scope(&application, grants).chain(objects::check_written(&application).faults);
+    faults.extend(written.filter(|fault| !told.contains(&fault.path)));
     faults
 }
 

@@ -186,7 +186,7 @@ impl Hub {
                 (kinds::APPLICATION.gvk.clone(), Admit { faults: flow::admit::admit, warnings: flow::admit::warnings }),
                 (
                     kinds::PLACEMENT_PROFILE.gvk.clone(),
-                    Admit { faults: flow::admit::admit_profile, warnings: |_| Vec::new() },
+                    Admit { faults: |profile, _, _| flow::admit::admit_profile(profile), warnings: |_| Vec::new() },
                 ),
             ]
             .into(),

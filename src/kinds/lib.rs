@@ -11,6 +11,7 @@ use hanse_model as model;
 pub mod application;
 pub mod cluster;
 mod core;
+mod grant;
 pub mod metadata;
 pub mod oam;
 pub mod placement;
@@ -39,6 +40,7 @@ use crate::model::{FieldError, GroupVersionKind, Timestamp};
 pub static APPLICATION: LazyLock<Kind> = LazyLock::new(application::application);
 pub static APPLICATION_REVISION: LazyLock<Kind> = LazyLock::new(application::application_revision);
 pub static CLUSTER: LazyLock<Kind> = LazyLock::new(cluster::cluster);
+pub static CLUSTER_GRANT: LazyLock<Kind> = LazyLock::new(grant::cluster_grant);
 pub static WORK: LazyLock<Kind> = LazyLock::new(cluster::work);
 pub static JOIN_TOKEN: LazyLock<Kind> = LazyLock::new(token::join_token);
 pub static PLACEMENT_PROFILE: LazyLock<Kind> = LazyLock::new(profile::placement_profile);
@@ -63,7 +65,7 @@ pub fn is_system_namespace(namespace: &str) -> bool {
 }
 
 /// Every kind the hub serves, in order of group, then plural.
-pub fn all() -> [&'static Kind; 16] {
+pub fn all() -> [&'static Kind; 17] {
     [
         &EVENT,
         &NAMESPACE,
@@ -72,6 +74,7 @@ pub fn all() -> [&'static Kind; 16] {
         &SELF_SUBJECT_RULES_REVIEW,
         &APPLICATION_REVISION,
         &APPLICATION,
+        &CLUSTER_GRANT,
         &CLUSTER,
         &DRILL_REVIEW,
         &JOIN_TOKEN,

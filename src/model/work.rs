@@ -71,7 +71,8 @@ pub struct Removal {
 pub fn holds_data(gvk: &GroupVersionKind) -> bool {
     matches!(
         (gvk.group.as_str(), gvk.kind.as_str()),
-        ("", "PersistentVolumeClaim")
+        ("", "PersistentVolumeClaim" | "PersistentVolume" | "Namespace")
+            | ("apiextensions.k8s.io", "CustomResourceDefinition")
             | ("snapshot.storage.k8s.io", "VolumeSnapshot")
             | ("cdi.kubevirt.io", "DataVolume")
     )

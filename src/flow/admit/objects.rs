@@ -8,7 +8,7 @@ use crate::{
     eligibility::policies::{Policies, Spread},
     kinds::OWN_PREFIX,
     model::{
-        Application, Component, FieldError, GroupVersionKind, ObjectRef,
+        Application, Component, FieldError, Grant, GroupVersionKind, ObjectRef,
         object::FieldErrorKind::{Duplicate, Forbidden, Invalid, Required, TooLong, TooMany},
         revision::{Rendered, RenderedObjects},
     },
@@ -26,17 +26,23 @@ const WRITTEN: &str = "k8s-objects";
 /// What is wrong with the objects of `k8s-objects` as they are written, whether or not the Application can be rendered.
 pub fn check_written(application: &Application) -> Findings {
     let mut findings = Findings::default();
-    for (index, component) in application.spec.components.iter().enumerate() {
-        let objects = component.properties["objects"].as_array().into_iter().flatten().enumerate();
-        for (number, object) in objects.filter(|_| is_written(component)) {
-            let path = path_of(index, component, number);
-            match scope::check(&application.metadata.namespace, object, &path) {
-                Some(fault) => findings.faults.push(fault),
-                None => manifest::check(object, &path, &mut findings),
-            }
-        }
-    }
+    written(application).for_each(|(path, object)| manifest::check(object, &path, &mut findings));
     findings
+}
+
+/// Objects of `k8s-objects` that are outside the namespace of the Application, and that no grant permits.
+pub fn check_scope(application: &Application, grants: &[Grant]) -> impl Iterator<Item = FieldError> {
+    written(application)
+        .filter_map(|(path, object)| scope::check(&application.metadata.namespace, grants, object, &path))
+}
+
+/// The objects of `k8s-objects`, each with its path.
+fn written(application: &Application) -> impl Iterator<Item = (String, &Value)> {
+    let components = application.spec.components.iter().enumerate().filter(|(_, component)| is_written(component));
+    components.flat_map(|(index, component)| {
+        let objects = component.properties["objects"].as_array().into_iter().flatten().enumerate();
+        objects.map(move |(number, object)| (path_of(index, component, number), object))
+    })
 }
 
 fn is_written(component: &Component) -> bool {

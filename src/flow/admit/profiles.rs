@@ -27,7 +27,7 @@ const SCORES: Fields = &[
 ];
 
 /// All faults in order of their paths; types and bounds are taken as checked by the schema.
-pub fn admit_profile(profile: &Value, _: Option<&Value>) -> Vec<FieldError> {
+pub fn admit_profile(profile: &Value) -> Vec<FieldError> {
     let faults = Faults::default();
     Properties::visit(&profile["spec"], "spec", &faults, |spec| {
         check(spec, "filters", FILTERS, &["type"]);
@@ -93,7 +93,7 @@ mod tests {
                 {"type": "Expression", "expression": "free.cpu / 1000", "weight": 1},
             ],
         }});
-        assert_eq!(admit_profile(&fine, None), []);
+        assert_eq!(admit_profile(&fine), []);
         let faulty = json!({"spec": {
             "filters": [
                 {"type": "Expression", "expression": "labels.all(x, true)", "message": ""},
@@ -106,7 +106,7 @@ mod tests {
                 {"type": "Property", "property": "", "worst": 3, "best": 3},
             ],
         }});
-        let paths: Vec<String> = admit_profile(&faulty, None).into_iter().map(|fault| fault.path).collect();
+        let paths: Vec<String> = admit_profile(&faulty).into_iter().map(|fault| fault.path).collect();
         let expected = [
             "spec.filters[0].expression",
             "spec.filters[0].message",

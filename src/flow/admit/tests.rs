@@ -3,11 +3,11 @@ use serde_json::json;
 use super::*;
 
 fn faults_of(application: Value) -> Vec<String> {
-    admit(&application, None).iter().map(ToString::to_string).collect()
+    admit(&application, None, &[]).iter().map(ToString::to_string).collect()
 }
 
 fn paths_of(application: Value) -> Vec<String> {
-    admit(&application, None).into_iter().map(|fault| fault.path).collect()
+    admit(&application, None, &[]).into_iter().map(|fault| fault.path).collect()
 }
 
 fn application(spec: Value) -> Value {
@@ -219,7 +219,7 @@ fn a_changed_mode_needs_the_total_that_it_comes_to() {
     let with = |policies: Value| application(json!({"components": [web("web")], "policies": policies}));
     let placement = |properties: Value| json!([{"name": "p", "type": "placement", "properties": properties}]);
     let change = |old: &Value, new: &Value| {
-        admit(&with(new.clone()), Some(&with(old.clone()))).into_iter().map(|fault| fault.path).collect::<Vec<_>>()
+        admit(&with(new.clone()), Some(&with(old.clone())), &[]).into_iter().map(|fault| fault.path).collect::<Vec<_>>()
     };
     let divided = placement(json!({"mode": "Divided"}));
     let duplicated = placement(json!({"mode": "Duplicated"}));
@@ -240,7 +240,7 @@ fn a_policy_that_cannot_be_read_is_the_only_fault() {
         let policies = json!([{"name": "p", "type": "placement", "properties": {"mode": mode}}]);
         application(json!({"components": [web("web")], "policies": policies}))
     };
-    let faults = admit(&with("divided"), Some(&with("Divided")));
+    let faults = admit(&with("divided"), Some(&with("Divided")), &[]);
     assert_eq!(faults.len(), 1, "{faults:?}");
     assert!(faults[0].path.starts_with("spec.policies[0].properties"), "{faults:?}");
 }
@@ -451,7 +451,7 @@ fn everything_is_told_at_once_in_order_and_within_bounds() {
 #[test]
 fn what_is_no_application_at_all_is_refused() {
     for nonsense in [json!(null), json!([]), json!({"spec": {"components": "x"}}), json!({"metadata": 5})] {
-        assert_eq!(admit(&nonsense, None).len(), 1, "{nonsense}");
+        assert_eq!(admit(&nonsense, None, &[]).len(), 1, "{nonsense}");
     }
 }
 
@@ -542,5 +542,5 @@ fn ten_thousand_entries_of_anything_are_no_work() {
         let policy = placement(json!({"mode": mode, "clusters": each(&|index| json!(format!("c{index}")))}));
         application(json!({"components": all, "policies": [policy]}))
     };
-    assert_eq!(admit(&clusters("Divided"), Some(&clusters("Duplicated"))).len(), 1, "an edit without a total");
+    assert_eq!(admit(&clusters("Divided"), Some(&clusters("Duplicated")), &[]).len(), 1, "an edit without a total");
 }

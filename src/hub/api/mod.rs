@@ -10,6 +10,7 @@ mod clusters;
 mod commit;
 mod delete;
 mod discovery;
+mod grants;
 mod lane;
 mod names;
 pub mod namespaces;
@@ -49,7 +50,7 @@ use super::{
 };
 use crate::{
     kinds::{Kind, strict::Finding},
-    model::{FieldError, GroupVersionKind, Timestamp, Uid},
+    model::{FieldError, Grant, GroupVersionKind, Timestamp, Uid},
     store::{self, Outcome, Store, Transaction},
 };
 
@@ -127,9 +128,15 @@ impl Api {
     }
 
     /// Everything that is wrong with an object, or the warnings where nothing is.
-    fn admit(&self, kind: &Kind, object: &Value, old: Option<&Value>) -> Result<Vec<Finding>, Vec<FieldError>> {
+    fn admit(
+        &self,
+        kind: &Kind,
+        object: &Value,
+        old: Option<&Value>,
+        grants: &[Grant],
+    ) -> Result<Vec<Finding>, Vec<FieldError>> {
         let Some(admit) = self.admissions.get(&kind.gvk) else { return Ok(vec![]) };
-        let faults = (admit.faults)(object, old);
+        let faults = (admit.faults)(object, old, grants);
         if faults.is_empty() { Ok((admit.warnings)(object)) } else { Err(faults) }
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::{
     kinds::strict::Finding,
-    model::{FieldError, Uid},
+    model::{FieldError, Grant, Uid},
     store::Revision,
 };
 
@@ -50,7 +50,7 @@ pub type ClusterNames = Arc<dyn Fn() -> Option<Vec<String>> + Send + Sync>;
 #[derive(Clone, Copy)]
 pub struct Admit {
     /// Every error at once.
-    pub faults: fn(&Value, Option<&Value>) -> Vec<FieldError>,
+    pub faults: fn(&Value, Option<&Value>, &[Grant]) -> Vec<FieldError>,
     /// Of an object without errors.
     pub warnings: fn(&Value) -> Vec<Finding>,
 }

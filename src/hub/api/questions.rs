@@ -88,7 +88,7 @@ async fn plan(api: &Api, name: &ObjectName, application: &mut Value, warnings: &
     if let Some(held) = old.as_ref().map(|old| &old["metadata"]["finalizers"]).filter(|held| held.is_array()) {
         application["metadata"]["finalizers"] = held.clone();
     }
-    warnings.extend(write::check(api, kind, application, old.as_ref())?);
+    warnings.extend(write::check(api, kind, application, old.as_ref()).await?);
     warnings.extend(clusters::unknown(api, kind, application, None));
     let application = serde_json::from_value(application.clone());
     let application = application.map_err(|error| Refusal::bad_request(format!("spec.application: {error}")))?;

@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
 use super::{
-    Api, body, clusters, namespaces,
+    Api, body, clusters, grants, namespaces,
     patch::Patch,
     path::{Subresource, Target},
     protobuf,
@@ -157,7 +157,7 @@ async fn insert(api: &Api, request: &Request<'_>, mut value: Value) -> Result<Wr
     let name = value["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     // Size first: what is too large to be kept is not rendered to find its faults.
     let bytes = encode(kind, &value, None)?;
-    warnings.extend(check(api, kind, &value, None)?);
+    warnings.extend(check(api, kind, &value, None).await?);
     warnings.extend(clusters::unknown(api, kind, &value, None));
     let key = keys::key(kind, request.target.namespace(), &name);
     for _ in 0..limits::PATCH_ATTEMPTS_MAX {
@@ -276,7 +276,7 @@ pub async fn replace(
         return Ok(Some(Written { code: StatusCode::OK, object: old.clone(), revision: None, warnings }));
     }
     let bytes = encode(kind, &new, Some(old))?;
-    warnings.extend(check(api, kind, &new, Some(old))?);
+    warnings.extend(check(api, kind, &new, Some(old)).await?);
     warnings.extend(clusters::unknown(api, kind, &new, Some(old)));
     warnings.extend(questions::departures(api, kind, &new, old, entry.modified).await);
     // Its last finalizer gone, an object that is being deleted goes.
@@ -363,7 +363,7 @@ fn text<'a>(object: &'a Value, field: &str) -> Option<&'a str> {
 }
 
 /// Schema, metadata, the kind's own rules and the hub's admission: every fault at once, or warnings where there is none.
-pub(super) fn check(api: &Api, kind: &Kind, new: &Value, old: Option<&Value>) -> Result<Vec<Finding>> {
+pub(super) async fn check(api: &Api, kind: &Kind, new: &Value, old: Option<&Value>) -> Result<Vec<Finding>> {
     let mut faults = kind.schema.validate(new, FAULTS_COUNTED);
     // One that is being deleted may have lost its spec: its finalizers must stay removable all the same.
     if old.is_some_and(|old| old["metadata"]["deletionTimestamp"].is_string() && old["spec"] == new["spec"]) {
@@ -386,7 +386,8 @@ pub(super) fn check(api: &Api, kind: &Kind, new: &Value, old: Option<&Value>) ->
     // An object admitted once is not refused for a change elsewhere: its finalizers must stay removable.
     let content_is_new = old.is_none_or(|old| old["spec"] != new["spec"]);
     if faults.is_empty() {
-        let admitted = if content_is_new { api.admit(kind, new, old) } else { Ok(vec![]) };
+        let admitted =
+            if content_is_new { api.admit(kind, new, old, &grants::read(api, kind, new).await?) } else { Ok(vec![]) };
         match admitted {
             Ok(warnings) => return Ok(warnings),
             Err(refused) => faults = refused,
@@ -409,7 +410,7 @@ pub(super) fn add_finalizer(object: &mut Value, name: &str) {
     }
 }
 
-/// Who takes it away himself leaves behind what nobody cleans up.
+/// Without the hub's finalizer, workloads would stay in member clusters for ever.
 fn lost_finalizer(kind: &Kind, old: &Value, new: &Value) -> Option<FieldError> {
     let name = kind.hub_finalizer.filter(|name| has_finalizer(old, name) && !has_finalizer(new, name))?;
     let detail = format!(

@@ -68,7 +68,7 @@ impl World {
         let metadata = &application["metadata"];
         let namespace = metadata["namespace"].as_str().unwrap_or("default");
         let old = self.object(&kinds::APPLICATION, namespace, metadata["name"].as_str().unwrap_or_default());
-        let faults = admit::admit(application, old.as_ref());
+        let faults = admit::admit(application, old.as_ref(), &[]);
         if !faults.is_empty() {
             return Err(faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
         }

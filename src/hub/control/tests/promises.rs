@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::world::World;
+use super::world::{REQUEST, World};
 use crate::{
     flow::whatif::account::Account,
     kinds::{APPLICATION, CLUSTER},
-    model::Uid,
+    model::{Placement, Uid},
     wire::{Asked, Question},
 };
 
 const NAMES: [&str; 4] = ["ap", "eu", "sa", "us"];
 
-/// Replicas by cluster.
-type Shares = BTreeMap<String, u32>;
+/// Replicas by component and cluster.
+type Shares = BTreeMap<(String, String), u32>;
 
 fn plan(world: &mut World, application: &Value) -> Account {
     let application = serde_json::from_value(application.clone()).expect("an Application");
@@ -27,8 +27,53 @@ fn plan(world: &mut World, application: &Value) -> Account {
 }
 
 fn planned(account: &Account) -> Shares {
-    let chosen = account.components.iter().flat_map(|component| &component.clusters);
-    chosen.map(|chosen| (chosen.cluster.clone(), chosen.replicas.unwrap_or(0))).collect()
+    let shares = account.components.iter().flat_map(|component| {
+        let chosen = component.clusters.iter();
+        chosen.map(|chosen| ((component.name.clone(), chosen.cluster.clone()), chosen.replicas.unwrap_or(0)))
+    });
+    shares.collect()
+}
+
+fn placed(placement: &Placement) -> Shares {
+    let shares = placement.rows.iter().flat_map(|row| {
+        let shares = row.components.iter();
+        shares.map(|(name, share)| ((name.clone(), row.cluster_name.clone()), share.replicas.unwrap_or(0)))
+    });
+    shares.collect()
+}
+
+/// Replicas of one or two components, and the CPU of each replica in multiples of [`REQUEST`].
+fn components() -> impl Strategy<Value = Vec<(u32, i64)>> {
+    prop::collection::vec((0u32..30, prop::sample::select(vec![1, 1, 1, 2, 3])), 1..3)
+}
+
+fn application(name: &str, components: &[(u32, i64)], policies: &Value) -> Value {
+    let component = |(index, (replicas, size)): (usize, &(u32, i64))| {
+        json!({
+            "name": format!("{name}-{index}"), "type": "webservice",
+            "properties": {"image": "nginx", "cpu": format!("{}m", size * REQUEST)},
+            "traits": [{"type": "scaler", "properties": {"replicas": replicas}}],
+        })
+    };
+    let components: Vec<Value> = components.iter().enumerate().map(component).collect();
+    json!({
+        "apiVersion": APPLICATION.gvk.api_version(), "kind": APPLICATION.gvk.kind,
+        "metadata": {"name": name, "namespace": "default"},
+        "spec": {"components": components, "policies": policies},
+    })
+}
+
+/// Creates the Application, or replaces its spec.
+fn apply(world: &mut World, name: &str, mut application: Value) -> Uid {
+    if let Some(uid) = world.app(name)["metadata"]["uid"].as_str() {
+        world.edit(&APPLICATION, "default", name, |object| object["spec"] = application["spec"].take());
+        return uid.into();
+    }
+    let uid = world.uid();
+    application["metadata"]["uid"] = json!(uid);
+    application["metadata"]["generation"] = json!(1);
+    world.put(&APPLICATION, "default", name, application);
+    uid
 }
 
 fn policies() -> impl Strategy<Value = Value> {
@@ -59,41 +104,28 @@ proptest! {
 
     #[test]
     fn what_a_plan_says_is_what_applying_does(
-        policies in policies(),
+        (policies, other_policies) in (policies(), prop::option::weighted(0.3, policies())),
         rooms in prop::collection::vec(1i64..40, 1..5),
-        (first, second) in (1u32..40, 0u32..60),
+        (first, second) in (components(), components()),
         states in prop::collection::vec(0u32..9, 4),
-        is_edit in any::<bool>(),
+        is_edit in prop::bool::weighted(0.8),
     ) {
         let clusters: Vec<(&str, i64)> = NAMES.into_iter().zip(rooms.iter().copied()).collect();
         let mut world = World::with(&clusters);
-        let old = world.apply("old", first, policies.clone());
+        apply(&mut world, "old", application("old", &first, &policies));
         world.settle();
         for ((name, _), state) in clusters.iter().zip(states) {
             change(&mut world, name, state);
         }
         world.pass(20_000);
         let name = if is_edit { "old" } else { "new" };
-        let mut application = world.app("old");
-        application["metadata"] = json!({"name": name, "namespace": "default"});
-        application["spec"]["components"][0]["name"] = json!(name);
-        application["spec"]["components"][0]["traits"][0]["properties"]["replicas"] = second.into();
+        let application = application(name, &second, &other_policies.unwrap_or(policies));
         let told = plan(&mut world, &application);
-        let uid: Uid = if is_edit {
-            let spec = application["spec"].take();
-            world.edit(&APPLICATION, "default", "old", |object| object["spec"] = spec);
-            old
-        } else {
-            let uid = world.uid();
-            application["metadata"]["uid"] = json!(uid);
-            application["metadata"]["generation"] = json!(1);
-            application.as_object_mut().map(|object| object.remove("status"));
-            world.put(&APPLICATION, "default", "new", application);
-            uid
-        };
+        let uid = apply(&mut world, name, application);
         world.pass(30_000);
-        prop_assert_eq!(planned(&told), world.shares(&uid), "{:#?}", told);
-        let unplaced = world.placement(&uid).map(|placement| placement.unplaced).unwrap_or_default();
-        prop_assert_eq!(told.unplaced, unplaced);
+
+        let placement = world.placement(&uid).unwrap_or_default();
+        prop_assert_eq!(planned(&told), placed(&placement), "{:#?}", told);
+        prop_assert_eq!(told.unplaced, placement.unplaced);
     }
 }

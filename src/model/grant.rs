@@ -1,0 +1,47 @@
+//! What the platform permits the Applications of some namespaces to contain beyond their own namespace.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::GroupVersionKind;
+
+/// The `spec` of a ClusterGrant. Grants only add: an Application may contain what any grant for its namespace permits.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Grant {
+    /// Namespaces of the hub whose Applications get the grant.
+    pub namespaces: Vec<String>,
+    /// Cluster-scoped and RBAC kinds that these Applications may contain.
+    pub kinds: Vec<GrantedKind>,
+    /// Other namespaces of member clusters that these Applications may create and write to.
+    pub target_namespaces: Vec<String>,
+}
+
+/// A kind in all its versions.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default)]
+pub struct GrantedKind {
+    /// Empty for the core group.
+    pub group: String,
+    pub kind: String,
+}
+
+impl Grant {
+    /// The grant of a ClusterGrant object. An object that cannot be read grants nothing.
+    pub fn of(object: &Value) -> Self {
+        Self::deserialize(&object["spec"]).unwrap_or_default()
+    }
+
+    /// Whether Applications of this hub namespace get the grant.
+    pub fn applies_to(&self, namespace: &str) -> bool {
+        self.namespaces.iter().any(|granted| granted == namespace)
+    }
+
+    pub fn permits_kind(&self, gvk: &GroupVersionKind) -> bool {
+        self.kinds.iter().any(|granted| granted.group == gvk.group && granted.kind == gvk.kind)
+    }
+
+    pub fn permits_namespace(&self, namespace: &str) -> bool {
+        self.target_namespaces.iter().any(|granted| granted == namespace)
+    }
+}
