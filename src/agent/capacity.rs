@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::cluster::Capacity;
 use crate::{
     flow::{capacity::measure, observe::Pods},
-    model::{NodeFacts, ObjectRef, PodFacts, Resources, Sketch},
+    model::{NodeFacts, ObjectRef, PodFacts, Resources, Sketch, Timestamp},
 };
 
 mod rules;
@@ -44,6 +44,7 @@ struct Slot {
     bound: bool,
     workload: Option<ObjectRef>,
     trouble: Option<String>,
+    ready_since: Option<Timestamp>,
 }
 
 /// The pods of one workload.
@@ -105,7 +106,9 @@ impl Index {
     }
 
     fn replace(&mut self, key: PodKey, new: Option<Slot>, touched: &mut Touched) {
-        let old = self.pods.remove(&key);
+        // Neither the sketch nor a report depends on this time.
+        let ready_since = new.as_ref().and_then(|new| new.ready_since);
+        let old = self.pods.remove(&key).map(|old| Slot { ready_since, ..old });
         if old != new {
             if let Some(old) = &old {
                 self.count(&key, old, false, touched);
@@ -162,6 +165,12 @@ impl Index {
         }
     }
 
+    /// Each ready pod of a workload, with the time since when it is ready. `None` until all pods were seen once.
+    pub fn ready_pods(&self) -> Option<impl Iterator<Item = (&PodKey, &ObjectRef, Timestamp)>> {
+        let ready = self.pods.iter().filter_map(|(key, slot)| Some((key, slot.workload.as_ref()?, slot.ready_since?)));
+        self.pods_known.then_some(ready)
+    }
+
     pub fn nodes(&self) -> u64 {
         self.nodes.len() as u64
     }
@@ -186,7 +195,14 @@ fn key_of(pod: &PodFacts) -> PodKey {
 
 fn slot(pod: PodFacts) -> Slot {
     let bound = !pod.node.is_empty() && !pod.finished;
-    Slot { bound, node: pod.node, requests: pod.requests, workload: pod.workload, trouble: pod.trouble }
+    Slot {
+        bound,
+        node: pod.node,
+        requests: pod.requests,
+        workload: pod.workload,
+        trouble: pod.trouble,
+        ready_since: pod.ready_since,
+    }
 }
 
 #[cfg(test)]

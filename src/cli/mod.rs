@@ -15,6 +15,7 @@ mod drain;
 mod drill;
 mod explain;
 mod failover;
+mod failovers;
 mod hub;
 mod input;
 mod offline;
@@ -50,6 +51,7 @@ enum Command {
     Drain(drain::Args),
     Undrain(drain::Undrain),
     Failover(failover::Args),
+    Failovers(failovers::Args),
     Rebalance(rebalance::Args),
     Confirm(confirm::Args),
     Adopt(adopt::Args),
@@ -96,6 +98,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Drain(args) => drain::run(args).await,
         Command::Undrain(args) => drain::undo(args).await,
         Command::Failover(args) => failover::run(args).await,
+        Command::Failovers(args) => failovers::run(args).await,
         Command::Rebalance(args) => rebalance::run(args).await,
         Command::Confirm(args) => confirm::run(args).await,
         Command::Adopt(args) => adopt::run(args).await,

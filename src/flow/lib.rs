@@ -11,6 +11,7 @@ pub mod capacity;
 pub mod cron;
 pub mod diff;
 pub mod eligibility;
+pub mod failover;
 pub mod observe;
 pub mod planted;
 pub mod render;

@@ -352,6 +352,10 @@ fn cluster_status() -> Schema {
             .describe("Free capacity by kind of node; cpu in thousandths of a core, memory in bytes."),
         ),
         ("lastBeat", Schema::time()),
+        (
+            "failovers",
+            Schema::free_form().describe("Recent incidents in which the cluster was lost: `hanse failovers`."),
+        ),
     ])
     .open()
 }

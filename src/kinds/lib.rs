@@ -419,6 +419,7 @@ mod tests {
                 certificate: Some(CertificateStatus { serial: text("1"), not_after: at(), ..Default::default() }),
                 sketch: Some(sketch),
                 last_beat: at(),
+                failovers: Default::default(),
             },
             ..Cluster::default()
         };

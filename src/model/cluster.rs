@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     condition::{Condition, Conditions, Truth},
+    incident::{FailoverHistory, Uptimes},
     object::Metadata,
     sketch::Sketch,
     time::Timestamp,
@@ -111,6 +112,9 @@ pub struct ClusterStatus {
     /// Overlaid from memory on get and in tables; in the store it is the time of the last written change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_beat: Option<Timestamp>,
+    /// The recent incidents in which the cluster was lost.
+    #[serde(skip_serializing_if = "FailoverHistory::is_empty")]
+    pub failovers: FailoverHistory,
 }
 
 /// What an agent says of its cluster; changes rarely.
@@ -135,6 +139,10 @@ pub struct Facts {
     /// none; `None` until the agent has counted them. Never stored among the facts: the hub makes [`ORPHANS`] of it.
     #[serde(skip)]
     pub orphans: Option<String>,
+    /// Since when the pods of its works run; `None` until the agent has measured it. Never stored: the hub grades a failover
+    /// by it.
+    #[serde(skip)]
+    pub uptimes: Option<Box<Uptimes>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ pub mod condition;
 pub mod demand;
 pub mod digest;
 pub mod grant;
+pub mod incident;
 pub mod node;
 pub mod note;
 pub mod object;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{demand::Taint, object::ObjectRef, quantity::Resources};
+use super::{demand::Taint, object::ObjectRef, quantity::Resources, time::Timestamp};
 
 /// A node, as far as placement can see it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -26,6 +26,8 @@ pub struct PodFacts {
     /// Succeeded or Failed: holds no room.
     pub finished: bool,
     pub ready: bool,
+    /// Since when it has been ready without the restart of a container, on the clock of the member.
+    pub ready_since: Option<Timestamp>,
     /// The workload it belongs to: a Deployment found through its ReplicaSet's name, else the controller itself.
     pub workload: Option<ObjectRef>,
     /// Why it does not run, in the member's words: `ImagePullBackOff: …`, `FailedScheduling: …`, `CrashLoopBackOff: …`.

@@ -33,6 +33,14 @@ pub fn named(names: &[String]) -> String {
     }
 }
 
+/// `1 replica`, `3 replicas`.
+pub fn counted(number: impl Into<u64>, noun: &str) -> String {
+    match number.into() {
+        1 => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

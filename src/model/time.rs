@@ -25,6 +25,15 @@ impl Timestamp {
         self.0.as_millisecond()
     }
 
+    /// The time since `earlier`; 0 if that is later.
+    pub fn millis_since(&self, earlier: Self) -> u64 {
+        self.millis().saturating_sub(earlier.millis()).max(0) as u64
+    }
+
+    pub fn minus_millis(&self, millis: u64) -> Self {
+        Self::from_millis(self.millis().saturating_sub_unsigned(millis))
+    }
+
     pub fn plus_seconds(&self, seconds: i64) -> Self {
         Self::from_millis(self.millis().saturating_add(seconds.saturating_mul(1000)))
     }
@@ -45,6 +54,27 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     match number.checked_mul(seconds) {
         Some(seconds @ 1..=31_536_000) => Ok(Duration::from_secs(seconds)),
         Some(_) | None => Err(format!("{text:?} is not between one second and one year")),
+    }
+}
+
+/// A duration in the two units that matter, as kubectl's users know it (apimachinery `duration.HumanDuration`).
+pub fn human_duration(millis: u64) -> String {
+    let seconds = millis / 1000;
+    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let two = |large: u64, unit: &str, rest: u64, small: &str| match rest {
+        0 => format!("{large}{unit}"),
+        rest => format!("{large}{unit}{rest}{small}"),
+    };
+    match () {
+        () if seconds < 120 => format!("{seconds}s"),
+        () if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
+        () if minutes < 180 => format!("{minutes}m"),
+        () if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        () if hours < 48 => format!("{hours}h"),
+        () if days < 8 => two(days, "d", hours % 24, "h"),
+        () if days < 730 => format!("{days}d"),
+        () if days < 8 * 365 => two(days / 365, "y", days % 365, "d"),
+        () => format!("{}y", days / 365),
     }
 }
 
@@ -85,4 +115,29 @@ pub struct Now {
     pub wall: Timestamp,
     /// Milliseconds since an arbitrary start of this process; never goes back.
     pub monotonic_ms: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ages_read_as_kubectl_writes_them() {
+        for (seconds, expected) in [
+            (-5, "0s"),
+            (119, "119s"),
+            (120, "2m"),
+            (125, "2m5s"),
+            (601, "10m"),
+            (3 * 3600, "3h"),
+            (3 * 3600 + 61, "3h1m"),
+            (9 * 3600 + 61, "9h"),
+            (50 * 3600, "2d2h"),
+            (20 * 86_400, "20d"),
+            (800 * 86_400, "2y70d"),
+            (9 * 365 * 86_400, "9y"),
+        ] {
+            assert_eq!(human_duration(Timestamp::from_seconds(seconds).millis_since(Timestamp::default())), expected);
+        }
+    }
 }

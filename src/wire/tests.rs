@@ -12,6 +12,7 @@ use crate::model::{
     Digest, GroupVersionKind, ObjectName, ObjectRef, Report, Resources, Sketch, Timestamp, Uid, Work,
     cluster::Facts,
     demand::Taint,
+    incident::{PodGroup, Uptimes},
     placement::Patch,
     protocol::{Hello, LedgerLine, Refuse, ResumeToken, ToAgent, ToHub, Welcome},
     report::{ComponentReport, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport},
@@ -129,19 +130,39 @@ fn sketch() -> impl Strategy<Value = Sketch> {
     )
 }
 
+fn uptimes() -> impl Strategy<Value = Uptimes> {
+    let time = || (1..1i64 << 41).prop_map(Timestamp::from_millis);
+    let group = (time(), any::<u32>(), text()).prop_map(|(since, pods, youngest)| PodGroup { since, pods, youngest });
+    (time(), vec(group, 0..3)).prop_map(|(measured, groups)| Uptimes { measured, groups })
+}
+
 fn facts() -> impl Strategy<Value = Facts> {
-    (text(), text(), text(), text(), text(), text(), option::of(text()), any::<bool>()).prop_map(
-        |(kubernetes_version, agent_version, region, zone, system_uid, api_fault, orphans, heartbeats)| Facts {
-            kubernetes_version,
-            agent_version,
-            region,
-            zone,
-            system_uid,
-            api_fault,
-            orphans,
-            heartbeats,
-        },
+    (
+        text(),
+        text(),
+        text(),
+        text(),
+        text(),
+        text(),
+        option::of(text()),
+        any::<bool>(),
+        option::of(uptimes().prop_map(Box::new)),
     )
+        .prop_map(
+            |(kubernetes_version, agent_version, region, zone, system_uid, api_fault, orphans, heartbeats, uptimes)| {
+                Facts {
+                    uptimes,
+                    kubernetes_version,
+                    agent_version,
+                    region,
+                    zone,
+                    system_uid,
+                    api_fault,
+                    orphans,
+                    heartbeats,
+                }
+            },
+        )
 }
 
 fn object_report() -> impl Strategy<Value = ObjectReport> {

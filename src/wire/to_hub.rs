@@ -3,14 +3,15 @@
 use super::{
     Invalid, limits,
     parts::{
-        digest, digest_bytes, features, list, object_ref, optional_uid, told_message, told_resources, told_word, uid,
-        word,
+        digest, digest_bytes, features, list, object_ref, optional_uid, time, told_message, told_resources, told_word,
+        uid, word,
     },
     proto,
 };
 use crate::model::{
     Report,
     cluster::Facts,
+    incident::{POD_GROUPS_MAX, PodGroup, Uptimes},
     protocol::{Heartbeat, Hello, LedgerLine, ResumeToken, ToHub},
     report::{ComponentReport, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport},
 };
@@ -157,6 +158,7 @@ impl From<&Facts> for proto::Facts {
             system_uid: facts.system_uid.clone(),
             api_fault: facts.api_fault.clone(),
             orphans: facts.orphans.clone(),
+            uptimes: facts.uptimes.as_deref().map(Into::into),
             heartbeats: facts.heartbeats,
         }
     }
@@ -174,8 +176,33 @@ impl TryFrom<proto::Facts> for Facts {
             system_uid: word("system uid", facts.system_uid)?,
             api_fault: told_message(facts.api_fault),
             orphans: facts.orphans.map(told_message),
+            // The times come from the status of pods: invalid ones must not end the stream.
+            uptimes: facts.uptimes.and_then(|uptimes| uptimes.try_into().ok()).map(Box::new),
             heartbeats: facts.heartbeats,
         })
+    }
+}
+
+impl From<&Uptimes> for proto::Uptimes {
+    fn from(uptimes: &Uptimes) -> Self {
+        let group = |group: &PodGroup| proto::PodGroup {
+            since_ms: group.since.millis(),
+            pods: group.pods,
+            youngest: group.youngest.clone(),
+        };
+        Self { measured_ms: uptimes.measured.millis(), groups: uptimes.groups.iter().map(group).collect() }
+    }
+}
+
+impl TryFrom<proto::Uptimes> for Uptimes {
+    type Error = Invalid;
+
+    fn try_from(uptimes: proto::Uptimes) -> Result<Self, Invalid> {
+        let group = |proto::PodGroup { since_ms, pods, youngest }| {
+            Ok(PodGroup { since: time("start of pods", since_ms)?, pods, youngest: told_word(youngest) })
+        };
+        let groups = list("groups of pods", POD_GROUPS_MAX, uptimes.groups, group)?;
+        Ok(Self { measured: time("time of uptimes", uptimes.measured_ms)?, groups })
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    Core, Effect, Link, Standing, Told, Wrote, brake,
+    Core, Effect, Link, Standing, Told, Uptime, Wrote, brake,
     holding::Holding,
     intake::{self, HeldLine, Judgement, Offer, Stage},
 };
@@ -89,6 +89,7 @@ impl Core {
 
     pub(super) fn link_closed(&mut self) {
         self.link = Link::Away;
+        self.uptime = Uptime::due();
         self.blobs.forget_partial();
         // What was not durable is offered again after the next hello.
         self.offers.retain(|_, offer| offer.stage != Stage::Fetching);

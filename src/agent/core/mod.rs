@@ -49,6 +49,7 @@ mod runs;
 mod tests;
 pub mod tracked;
 mod transfer;
+mod uptime;
 
 use brake::Brake;
 use holding::Holding;
@@ -56,6 +57,7 @@ use intake::{Blobs, Offer};
 use names::Names;
 use orphans::Orphans;
 use pace::{Backoff, Budget, Jitter, Ready, Repairs};
+use uptime::Uptime;
 
 /// What the core is told.
 #[derive(Debug, Clone, PartialEq)]
@@ -216,6 +218,7 @@ pub struct Core {
     /// Why the member's API server does not answer; empty while it does.
     api_fault: String,
     orphans: Orphans,
+    uptime: Uptime,
     outbox: Outbox,
     calls: BTreeMap<u64, member::Doing>,
     writes: BTreeMap<u64, Wrote>,
@@ -336,6 +339,7 @@ impl Core {
             facts: None,
             api_fault: String::new(),
             orphans: Orphans::default(),
+            uptime: Uptime::default(),
             outbox: Outbox::default(),
             calls: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -406,6 +410,7 @@ impl Core {
             self.save(now, effects);
         }
         self.count_orphans(now);
+        self.measure_uptime(now);
         self.speak(now, effects);
     }
 
@@ -545,6 +550,7 @@ impl Core {
         if !self.api_fault.is_empty() {
             return;
         }
+        self.uptime = Uptime::due();
         self.namespaces.values_mut().for_each(|namespace| namespace.retry.clear());
         self.works.values_mut().for_each(Holding::end_pauses);
         effects.extend(self.watches.keys().cloned().map(Effect::Watch));
@@ -558,6 +564,7 @@ impl Core {
         (!nothing).then(|| Facts {
             api_fault: self.api_fault.clone(),
             orphans: self.orphans.told.clone(),
+            uptimes: self.uptime.told.clone().map(Box::new),
             heartbeats: true,
             ..self.facts.clone().unwrap_or_default()
         })

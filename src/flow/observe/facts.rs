@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::model::{
-    GroupVersionKind, NodeFacts, ObjectName, ObjectRef, PodFacts, Resources,
+    GroupVersionKind, NodeFacts, ObjectName, ObjectRef, PodFacts, Resources, Timestamp,
     cluster::ZONE_LABEL,
     demand::Taint,
     node::{Rule, RuleFacts, ScalerFacts},
@@ -32,13 +32,21 @@ pub fn node(node: &Value) -> NodeFacts {
 pub fn pod(pod: &Value) -> PodFacts {
     let phase = pod.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
     let finished = matches!(phase, "Succeeded" | "Failed");
+    let ready = condition(pod, "Ready").filter(|ready| !finished && truth(ready));
+    // A container can restart between two updates of the condition.
+    let since = |ready: &Value| {
+        let started = items(pod, "/status/containerStatuses").map(|status| &status["state"]["running"]["startedAt"]);
+        let times = started.chain([&ready["lastTransitionTime"]]);
+        times.filter_map(|time| time.as_str()?.parse().ok().map(Timestamp)).max()
+    };
     PodFacts {
         namespace: string(pod, "/metadata/namespace"),
         name: string(pod, "/metadata/name"),
         node: string(pod, "/spec/nodeName"),
         requests: requests(pod),
         finished,
-        ready: !finished && condition(pod, "Ready").is_some_and(truth),
+        ready: ready.is_some(),
+        ready_since: ready.and_then(since),
         workload: workload(pod),
         trouble: trouble(pod, phase),
     }
@@ -281,6 +289,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_pod_is_ready_since_its_last_restart() {
+        let since = |ready: &str, started: i64| {
+            let ready = json!({"type": "Ready", "status": ready, "lastTransitionTime": Timestamp::from_seconds(20)});
+            let container = json!({"state": {"running": {"startedAt": Timestamp::from_seconds(started)}}});
+            let facts = pod(&json!({"status": {"conditions": [ready], "containerStatuses": [container]}}));
+            facts.ready_since.map(|since| since.seconds())
+        };
+        assert_eq!([since("True", 10), since("True", 30), since("False", 10)], [Some(20), Some(30), None]);
+    }
 
     #[test]
     fn nodes_count_only_when_ready_and_not_cordoned() {

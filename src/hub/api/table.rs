@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     kinds::{Column, ColumnType, Kind},
-    model::Timestamp,
+    model::{Timestamp, time::human_duration},
 };
 
 /// What a row holds beside its cells.
@@ -57,31 +57,10 @@ fn cell(column: &Column, object: &Value, now: Timestamp) -> Value {
     match (column.type_, (column.cell)(object)) {
         (_, Value::Null) => json!("<none>"),
         (ColumnType::Date, value) => match serde_json::from_value::<Timestamp>(value) {
-            Ok(then) => json!(age(now.seconds().saturating_sub(then.seconds()))),
+            Ok(then) => json!(human_duration(now.millis_since(then))),
             Err(_) => json!("<unknown>"),
         },
         (_, value) => value,
-    }
-}
-
-/// A duration in the two units that matter, as kubectl's users know it (apimachinery `duration.HumanDuration`).
-fn age(seconds: i64) -> String {
-    let seconds = seconds.max(0);
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
-    let two = |large: i64, unit: &str, rest: i64, small: &str| match rest {
-        0 => format!("{large}{unit}"),
-        rest => format!("{large}{unit}{rest}{small}"),
-    };
-    match () {
-        () if seconds < 120 => format!("{seconds}s"),
-        () if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
-        () if minutes < 180 => format!("{minutes}m"),
-        () if hours < 8 => two(hours, "h", minutes % 60, "m"),
-        () if hours < 48 => format!("{hours}h"),
-        () if days < 8 => two(days, "d", hours % 24, "h"),
-        () if days < 730 => format!("{days}d"),
-        () if days < 8 * 365 => two(days / 365, "y", days % 365, "d"),
-        () => format!("{}y", days / 365),
     }
 }
 
@@ -89,26 +68,6 @@ fn age(seconds: i64) -> String {
 mod tests {
     use super::*;
     use crate::kinds;
-
-    #[test]
-    fn ages_read_as_kubectl_writes_them() {
-        for (seconds, expected) in [
-            (-5, "0s"),
-            (119, "119s"),
-            (120, "2m"),
-            (125, "2m5s"),
-            (601, "10m"),
-            (3 * 3600, "3h"),
-            (3 * 3600 + 61, "3h1m"),
-            (9 * 3600 + 61, "9h"),
-            (50 * 3600, "2d2h"),
-            (20 * 86_400, "20d"),
-            (800 * 86_400, "2y70d"),
-            (9 * 365 * 86_400, "9y"),
-        ] {
-            assert_eq!(age(seconds), expected);
-        }
-    }
 
     #[test]
     fn a_row_has_a_cell_for_every_column_whatever_the_object_lacks() {

@@ -10,7 +10,6 @@ use super::{
     Controller, Effect, FromAgent, Settings,
     applications::{cause, deletion},
     draining::TELL_MS,
-    failover::Told,
     hearing::CAPACITY_MS,
     index::{StoredApplication, StoredCluster},
     lanes::{Plan, unchanged},
@@ -20,6 +19,7 @@ use crate::{
     flow::{
         capacity::measure,
         eligibility::{Candidate, policies::is_evicted},
+        failover::cluster::Verdict,
         slice::Cause,
     },
     hub::{
@@ -30,8 +30,7 @@ use crate::{
         CLUSTER,
         cluster::{
             CLUSTER_FINALIZER, CONFIRM_ANNOTATION, CONFIRM_AUTHOR_ANNOTATION, DRAIN_AUTHOR_ANNOTATION,
-            DRAIN_TRACE_ANNOTATION, FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION, FORGET_ANNOTATION,
-            TAINT_AUTHOR_ANNOTATION, TAINT_TRACE_ANNOTATION,
+            DRAIN_TRACE_ANNOTATION, FORGET_ANNOTATION, TAINT_AUTHOR_ANNOTATION, TAINT_TRACE_ANNOTATION,
         },
     },
     model::{
@@ -302,14 +301,8 @@ impl Controller {
             self.clusters_due.insert(uid.clone(), now.monotonic_ms + TELL_MS);
         }
         let is_answered = self.confirm_removals(now, uid, &stored.view);
-        let failover = self.failed_over(now, uid, &stored.view);
         let mut object = stored.object();
-        if self.is_request_answered(uid, &stored.view, failover.as_ref())
-            && let Some(annotations) = object::annotations_mut(&mut object)
-        {
-            [FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION].iter().for_each(|key| drop(annotations.remove(*key)));
-        }
-        self.tell_of_failover(now, uid, &stored.view, failover.as_ref());
+        let failover = self.settle_incident(now, &stored.view, &mut object);
         let sketched = self.write_status(now, uid, (&stored.view, failover), &mut object);
         if is_answered && let Some(annotations) = object::annotations_mut(&mut object) {
             [CONFIRM_ANNOTATION, CONFIRM_AUTHOR_ANNOTATION].iter().for_each(|key| drop(annotations.remove(*key)));
@@ -345,13 +338,7 @@ impl Controller {
     }
 
     /// Patches what is known into the object; whether the sketch was among it.
-    fn write_status(
-        &self,
-        now: Now,
-        uid: &Uid,
-        (view, failover): (&Cluster, Option<Told>),
-        object: &mut Value,
-    ) -> bool {
+    fn write_status(&self, now: Now, uid: &Uid, (view, failover): (&Cluster, Verdict), object: &mut Value) -> bool {
         let Some(member) = self.members.get(uid) else { return false };
         let mut conditions = view.status.conditions.clone();
         let set = |conditions: &mut Conditions, type_: &str, (status, reason, message): (Truth, &str, String)| {
@@ -383,8 +370,10 @@ impl Controller {
             Some(told) => set(&mut conditions, DRAINED, told),
             None => conditions.0.retain(|condition| condition.type_ != DRAINED),
         }
-        match failover {
-            Some(told) => set(&mut conditions, FAILED_OVER, told),
+        match failover.phase {
+            Some(phase) => {
+                set(&mut conditions, FAILED_OVER, (phase.is_failed_over().into(), phase.reason(), failover.message))
+            }
             None => conditions.0.retain(|condition| condition.type_ != FAILED_OVER),
         }
         match member.sketch.as_ref().filter(|sketch| !sketch.fault.is_empty()) {

@@ -23,8 +23,8 @@ use self::{
     brake::{Brake, Losses},
     clusters::Member,
     expiry::Housekeeping,
-    failover::Failover,
     hearing::Hearing,
+    incidents::Failover,
     index::{Index, Touched},
     lanes::{Lane, Plan},
     outbox::Outbox,
@@ -64,6 +64,7 @@ mod driver;
 mod expiry;
 mod failover;
 mod hearing;
+mod incidents;
 mod index;
 mod inquiry;
 mod lanes;
@@ -395,6 +396,7 @@ impl Controller {
             self.on_claims(now, application);
             self.on_victim(now, application);
         }
+        self.follow_incidents(now, touched);
         if !touched.placements.is_empty() {
             self.tell_of_leaving(now);
         }

@@ -6,6 +6,7 @@ mod drain;
 mod edits;
 mod failover;
 mod hearing;
+mod incidents;
 mod inquiries;
 mod limits;
 mod liveness;

@@ -63,7 +63,7 @@ impl Member {
     /// Pods whose time has come start, or finish; says whether one finished.
     fn advance(&mut self, now: Now, workload: &mut Workload) -> bool {
         let mut freed = false;
-        let after_start = workload.after_start(now.monotonic_ms, self.config.pod_start_ms);
+        let after_start = workload.after_start(now, self.config.pod_start_ms);
         for (name, pod) in &mut workload.pods {
             if pod.due().is_none_or(|due| due > now.monotonic_ms) {
                 continue;

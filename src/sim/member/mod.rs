@@ -398,6 +398,7 @@ impl Member {
             requests: pod.template.demand.requests.clone(),
             finished: pod.is_finished(),
             ready: pod.is_ready(),
+            ready_since: pod.ready_since(),
             workload: Some(workload.object.clone()),
             trouble: pod.trouble(),
         })

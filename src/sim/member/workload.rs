@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Map, Value, json};
 
 use super::{schema::template_pointer, template::Template};
-use crate::model::{Digest, Now, ObjectRef};
+use crate::model::{Digest, Now, ObjectRef, Timestamp};
 
 /// One Deployment, StatefulSet, DaemonSet, Job or bare Pod, with its pods.
 #[derive(Debug)]
@@ -54,7 +54,9 @@ pub enum Phase {
     },
     /// Bound; its image cannot be pulled.
     Broken,
-    Ready,
+    Ready {
+        since: Timestamp,
+    },
     /// A Job's pod at work until this time.
     Working {
         until_ms: u64,
@@ -82,7 +84,11 @@ impl Pod {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.phase == Phase::Ready
+        self.ready_since().is_some()
+    }
+
+    pub fn ready_since(&self) -> Option<Timestamp> {
+        if let Phase::Ready { since } = self.phase { Some(since) } else { None }
     }
 
     pub fn is_finished(&self) -> bool {
@@ -218,10 +224,10 @@ impl Workload {
     }
 
     /// What a pod does after it was started; a Job's works for as long as it took to start.
-    pub fn after_start(&self, now_ms: u64, delay_ms: u64) -> Phase {
+    pub fn after_start(&self, now: Now, delay_ms: u64) -> Phase {
         match self.style {
-            Style::Once { .. } => Phase::Working { until_ms: now_ms + delay_ms },
-            _ => Phase::Ready,
+            Style::Once { .. } => Phase::Working { until_ms: now.monotonic_ms + delay_ms },
+            _ => Phase::Ready { since: now.wall },
         }
     }
 

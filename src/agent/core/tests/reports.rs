@@ -2,7 +2,7 @@
 
 use super::{
     Event,
-    rig::{Rig, deployment, status},
+    rig::{Rig, at, deployment, status},
     running,
 };
 use crate::{
@@ -74,4 +74,27 @@ fn where_nodes_are_many_they_are_measured_once_for_many_reports() {
     assert!(counted(&rig, 2999).is_empty(), "three thousand nodes wait 300 ms longer");
     rig.pass(200);
     assert_eq!(counted(&rig, 2999), ["sketch", "report"]);
+}
+
+#[test]
+fn each_session_reports_twice_since_when_the_pods_of_works_run() {
+    let mut rig = measuring(1, 4000);
+    let ready = |rig: &mut Rig, name: &str, since_ms| {
+        let (workload, ready_since) = (Some(deployment(name)), Some(at(since_ms).wall));
+        let pod =
+            PodFacts { namespace: "shop".into(), name: name.into(), workload, ready_since, ..PodFacts::default() };
+        rig.tell(Event::Capacity(Capacity::Pod(pod)));
+    };
+    rig.disconnect();
+    ready(&mut rig, "web", 500);
+    ready(&mut rig, "not-of-a-work", 500);
+    rig.connect();
+    rig.pass(60_000);
+    ready(&mut rig, "web", 50_000);
+    rig.pass(200_000);
+    let uptimes = |message: &ToHub| if let ToHub::Facts(facts) = message { facts.uptimes.clone() } else { None };
+    let mut told: Vec<_> = rig.sent.iter().filter_map(uptimes).collect();
+    told.dedup();
+    let told: Vec<_> = told.iter().flat_map(|told| &told.groups).map(|pod| (&*pod.youngest, pod.since)).collect();
+    assert_eq!(told, [("shop/web", at(500).wall), ("shop/web", at(50_000).wall)]);
 }

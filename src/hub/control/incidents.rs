@@ -1,0 +1,189 @@
+//! Incidents: which clusters count as lost, and the record of each loss.
+//!
+//! Gathers what this leader has heard for the decisions of [`crate::flow::failover`]. Their results are stored in the status
+//! of the Cluster; the state here is derived from that, except for the time since most clusters were silent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::{Controller, clusters::Member, index::Touched, liveness::State};
+use crate::{
+    flow::{
+        eligibility::Candidate,
+        failover::{
+            brake::{Census, Surroundings},
+            cluster::{Contact, FailoverPhase, Verdict, Watched},
+            impact::Impact,
+            incident::{IncidentEvent, record},
+            times::{CALM_GRACES, PAUSE_GRACES},
+        },
+    },
+    kinds::cluster::{FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION},
+    model::{
+        Cluster, Now, Uid,
+        cluster::{FAILED_OVER, REGION_LABEL},
+    },
+    store::object,
+};
+
+/// The stand-ins of an incident are counted this long after a change, so that many changes cost one count.
+const COUNT_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub struct Failover {
+    /// Clusters that failed over without a user's request, each with the end of the pause that follows.
+    pauses_ms: BTreeMap<Uid, u64>,
+    /// Until when no cluster fails over without a request: most clusters were silent a moment ago.
+    calm_ms: u64,
+    /// Clusters that count as lost.
+    pub(super) lost: BTreeSet<Uid>,
+    /// Clusters that have failed over, until their incident ends.
+    open: BTreeSet<Uid>,
+}
+
+impl Failover {
+    pub fn is_lost(&self, cluster: &Uid) -> bool {
+        self.lost.contains(cluster)
+    }
+
+    pub fn forget(&mut self, cluster: &Uid) {
+        self.pauses_ms.remove(cluster);
+        self.lost.remove(cluster);
+        self.open.remove(cluster);
+    }
+}
+
+impl Controller {
+    /// A stored cluster, with what this leader has heard of it.
+    pub(super) fn watched<'a>(&self, now: Now, cluster: &'a Cluster) -> Option<Watched<'a>> {
+        let member = self.members.get(&cluster.metadata.uid)?;
+        let ready_ms = member.ready_since_ms.map(|since_ms| now.monotonic_ms.saturating_sub(since_ms));
+        Some(Watched {
+            now: now.wall,
+            grace_ms: self.settings.grace_ms,
+            cluster,
+            contact: match member.state {
+                State::Awaited => Contact::Awaited,
+                State::Ready | State::Degraded | State::Inactive => Contact::Heard { ready_ms },
+                State::Stopped => Contact::Stopped,
+                State::Unreachable => Contact::Unreachable,
+            },
+            last_beat: member.liveness.heard.map(|(_, at)| at),
+            silent_ms: member.liveness.silent_ms(now.monotonic_ms),
+        })
+    }
+
+    /// Decides whether a cluster counts as lost. Patches its record into `object`, and removes a request that has ended.
+    pub(super) fn settle_incident(&mut self, now: Now, view: &Cluster, object: &mut Value) -> Verdict {
+        let uid = &view.metadata.uid;
+        let Some(watched) = self.watched(now, view) else { return Verdict::default() };
+        let verdict = watched.judge(|| self.surroundings(now.monotonic_ms, view));
+        let is_lost = verdict.phase.is_some_and(FailoverPhase::is_failed_over);
+        let is_requested = watched.requested_by().is_some();
+        if is_lost && !is_requested && !self.failover.is_lost(uid) {
+            // The next cluster may be judged before this verdict is stored.
+            self.failover.pauses_ms.insert(uid.clone(), now.monotonic_ms + PAUSE_GRACES * self.settings.grace_ms);
+        }
+        let is_answered = is_requested && !is_lost && watched.ready_ms().is_some();
+        if is_answered && let Some(annotations) = object::annotations_mut(object) {
+            [FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION].iter().for_each(|key| drop(annotations.remove(*key)));
+        }
+        self.look_at_cluster(now, uid, verdict.valid_ms);
+        let uptimes = self.members.get(uid).and_then(|member| member.facts.as_ref()?.uptimes.as_deref());
+        let Some(recorded) = record(&watched, &verdict, uptimes, || self.impact(uid)) else {
+            self.failover.open.remove(uid);
+            return verdict;
+        };
+        if recorded.history.open().is_some_and(|incident| incident.failed_over.is_some()) {
+            self.failover.open.insert(uid.clone());
+        }
+        if recorded.history != view.status.failovers {
+            object["status"]["failovers"] = json!(recorded.history);
+        }
+        self.look_at_cluster(now, uid, recorded.grade_in_ms);
+        for IncidentEvent { is_warning, reason, message } in recorded.events {
+            self.tell_of_cluster(now, uid, is_warning, reason, message);
+        }
+        verdict
+    }
+
+    /// What the loss of a cluster means for the Applications there.
+    pub(super) fn impact(&self, cluster: &Uid) -> Impact {
+        let mut impact = Impact::default();
+        for application in self.index.tenants.get(cluster).into_iter().flatten() {
+            if let Some(placement) = self.index.placement(application) {
+                impact.add(cluster, &placement, &self.index.reports_of(application));
+            }
+        }
+        impact
+    }
+
+    /// Placements and reports may change the figures of open incidents.
+    pub(super) fn follow_incidents(&mut self, now: Now, touched: &Touched) {
+        if !touched.placements.is_empty() || !touched.reports.is_empty() {
+            for cluster in self.failover.open.clone() {
+                self.look_at_cluster(now, &cluster, Some(COUNT_MS));
+            }
+        }
+    }
+
+    /// Notes whether most clusters are silent: for some time after that, none fails over by itself.
+    pub(super) fn note_silence(&mut self, now_ms: u64) {
+        let is_expected = |member: &Member| !matches!(member.state, State::Stopped | State::Unreachable);
+        let Census { all, heard } = self.census(|uid, _| !self.failover.is_lost(uid), is_expected);
+        if heard * 2 < all {
+            self.failover.calm_ms = now_ms + CALM_GRACES * self.settings.grace_ms;
+        }
+    }
+
+    /// A Cluster changed in the store: Applications there are decided again when it begins or ends to count as lost.
+    pub(super) fn on_failover(&mut self, now: Now, uid: &Uid) {
+        let Some(view) = self.index.clusters.get(uid).map(|stored| stored.view.clone()) else { return };
+        // The pause may have begun under another leader.
+        let automatic = view.status.failovers.incidents.iter().filter(|incident| incident.requested_by.is_none());
+        if let Some(at) = automatic.filter_map(|incident| incident.failed_over).max() {
+            let left_ms = (PAUSE_GRACES * self.settings.grace_ms).saturating_sub(now.wall.millis_since(at));
+            self.failover.pauses_ms.entry(uid.clone()).or_insert(now.monotonic_ms + left_ms);
+        }
+        let changes = match view.status.conditions.is_true(FAILED_OVER) {
+            true => self.failover.lost.insert(uid.clone()),
+            false => self.failover.lost.remove(uid),
+        };
+        if changes {
+            for application in self.index.tenants.get(uid).cloned().unwrap_or_default() {
+                self.mark(&application, now.monotonic_ms, true);
+            }
+        }
+    }
+
+    fn surroundings(&self, now_ms: u64, view: &Cluster) -> Surroundings {
+        let uid = &view.metadata.uid;
+        let region = view.metadata.labels.get(REGION_LABEL).map(|region| {
+            let is_near =
+                |other: &Uid, known: &Candidate| other != uid && known.labels.get(REGION_LABEL) == Some(region);
+            (region.clone(), self.census(is_near, Member::is_heard))
+        });
+        let pausing = self.failover.pauses_ms.iter().filter(|(other, until_ms)| *other != uid && now_ms < **until_ms);
+        Surroundings {
+            others: self.census(|other, _| other != uid && !self.failover.is_lost(other), Member::is_heard),
+            region,
+            were_most_silent: now_ms < self.failover.calm_ms,
+            failed_over: pausing.filter_map(|(other, _)| Some(self.fleet.get(other)?.name.clone())).collect(),
+        }
+    }
+
+    fn census(&self, is_meant: impl Fn(&Uid, &Candidate) -> bool, is_heard: fn(&Member) -> bool) -> Census {
+        let meant = self.fleet.iter().filter(|(uid, known)| known.accepted && !known.deleting && is_meant(uid, known));
+        meant.fold(Census::default(), |Census { all, heard }, (uid, _)| Census {
+            all: all + 1,
+            heard: heard + usize::from(self.members.get(uid).is_some_and(is_heard)),
+        })
+    }
+
+    fn look_at_cluster(&mut self, now: Now, uid: &Uid, in_ms: Option<u64>) {
+        let Some(at_ms) = in_ms.map(|in_ms| now.monotonic_ms + in_ms) else { return };
+        let due = self.clusters_due.entry(uid.clone()).or_insert(at_ms);
+        *due = at_ms.min(*due);
+    }
+}
