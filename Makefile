@@ -18,6 +18,7 @@ demo: prerequisites ## Build and run three replicas of a hub with three simulate
 # End-to-end tests mostly wait, library tests compute: they run side by side.
 test: prerequisites lint deny ## Everything: format, lints, dependencies, unit, scenario, simulation, real control planes
 	@e2e/tools/build.sh >/dev/null
+	@e2e/tools/prometheus.sh >/dev/null
 	cargo test --locked --workspace --no-run
 	@nice cargo test --locked --workspace --lib >target/library-tests.log 2>&1 & library=$$!; \
 	cargo test --locked --workspace --test e2e -- --test-threads=4; e2e=$$?; wait $$library; library=$$?; \

@@ -4,19 +4,26 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-const BUILD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/tools/build.sh");
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/tools");
 
 /// The path of one of the files that `tools/build.sh` provides. The first call may build them, which
 /// takes minutes.
 pub fn path(name: &str) -> PathBuf {
     static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
-    DIRECTORY.get_or_init(provide).join(name)
+    DIRECTORY.get_or_init(|| provide("build.sh").pop().expect("e2e/tools/build.sh prints a directory")).join(name)
 }
 
-fn provide() -> PathBuf {
+/// The path of `prometheus` or `promtool`. The first call may download them.
+pub fn prometheus(name: &str) -> &'static PathBuf {
+    static PROGRAMS: OnceLock<Vec<PathBuf>> = OnceLock::new();
+    let mut programs = PROGRAMS.get_or_init(|| provide("prometheus.sh")).iter();
+    programs.find(|path| path.ends_with(name)).expect("a program of e2e/tools/prometheus.sh")
+}
+
+/// The paths that a script prints.
+fn provide(script: &str) -> Vec<PathBuf> {
     // stderr goes past the capture of the test harness, straight to whoever wonders why nothing happens.
-    let output = Command::new(BUILD).stderr(Stdio::inherit()).output().expect("run e2e/tools/build.sh");
-    assert!(output.status.success(), "e2e/tools/build.sh failed; it says why above");
-    let stdout = String::from_utf8(output.stdout).expect("a path in UTF-8");
-    PathBuf::from(stdout.lines().last().expect("e2e/tools/build.sh prints a directory"))
+    let output = Command::new(format!("{TOOLS}/{script}")).stderr(Stdio::inherit()).output().expect("run the script");
+    assert!(output.status.success(), "e2e/tools/{script} failed; it says why above");
+    String::from_utf8(output.stdout).expect("paths in UTF-8").lines().map(PathBuf::from).collect()
 }

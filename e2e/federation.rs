@@ -45,6 +45,8 @@ pub struct Invitation {
 pub struct Agent {
     pub cluster: String,
     pub directory: PathBuf,
+    /// Additional flags for the next start.
+    pub flags: Vec<String>,
     invitation: Invitation,
     process: Option<Process>,
     log: PathBuf,
@@ -179,7 +181,8 @@ impl Federation {
     pub fn begin_to_join(&self, member: &Member, cluster: &str, invitation: Invitation) -> Agent {
         let directory = run::current().new_directory(&format!("agent-{cluster}"));
         let log = directory.join("agent.log");
-        let mut agent = Agent { cluster: cluster.to_owned(), directory, invitation, process: None, log };
+        let mut agent =
+            Agent { cluster: cluster.to_owned(), directory, flags: Vec::new(), invitation, process: None, log };
         agent.start(member);
         agent
     }
@@ -259,6 +262,7 @@ impl Agent {
         let mut command = member.command(Path::new(HANSE));
         command
             .args(["agent", "--hub", &self.invitation.hub, "--token", &self.invitation.token])
+            .args(&self.flags)
             .arg("--kubeconfig")
             .arg(&member.kubeconfig)
             .arg("--dir")

@@ -28,6 +28,7 @@ mod kubectl_api;
 mod agent_kube;
 mod faults;
 mod hostile_agent;
+mod monitoring;
 mod quickstart;
 mod replicas;
 mod replicas_agents;

@@ -22,6 +22,7 @@ pub mod join;
 pub mod lease;
 pub mod ledger;
 pub mod link;
+pub mod metrics;
 mod probe;
 pub mod secrets;
 mod shell;
@@ -50,7 +51,8 @@ pub async fn run(
     cluster: Arc<dyn cluster::Cluster>,
     ledger: Box<dyn ledger::Ledger>,
     link: Link,
+    metrics: metrics::AgentMetrics,
     stop: CancellationToken,
 ) -> Result<(), ledger::Error> {
-    shell::run(config, cluster, ledger, link, stop).await
+    shell::run(config, cluster, ledger, link, metrics, stop).await
 }

@@ -16,6 +16,7 @@ use super::{
     cluster::Cluster,
     core::{Answer, Call, Config, Core, Effect, Event},
     ledger::{self, Ledger, Write},
+    metrics::AgentMetrics,
     probe,
 };
 use crate::model::{GroupVersionKind, Now, Timestamp, cluster::Facts, protocol::ToHub};
@@ -33,6 +34,7 @@ pub async fn run(
     cluster: Arc<dyn Cluster>,
     ledger: Box<dyn Ledger>,
     mut link: Link,
+    metrics: AgentMetrics,
     stop: CancellationToken,
 ) -> Result<(), ledger::Error> {
     let started = Instant::now();
@@ -50,6 +52,7 @@ pub async fn run(
     let mut core = core;
     shell.carry_out(effects);
     loop {
+        metrics.works.set(core.work_count() as i64);
         let wake_at = core.wake_at().map(|at| started + Duration::from_millis(at));
         let event = tokio::select! {
             () = stop.cancelled() => break,
@@ -61,6 +64,7 @@ pub async fn run(
         if event == Event::Probed(Ok(())) {
             shell.watch_capacity();
         }
+        metrics.count(&event);
         let effects = core.step(now(started), event);
         shell.carry_out(effects);
     }
@@ -207,14 +211,7 @@ impl Shell {
                     Answer::Got(cluster.patch(&namespace, &object, &uid, &edit).await)
                 }
             };
-            let rejection = match &answer {
-                Answer::Namespace(result) => result.as_ref().err(),
-                Answer::Got(result) => result.as_ref().err(),
-                Answer::Applied(result) | Answer::DryRun(result) => result.as_ref().err(),
-                Answer::Compared(result) => result.as_ref().err(),
-                Answer::Deleted(result) => result.as_ref().err(),
-            };
-            if let Some(rejection) = rejection {
+            if let Some(rejection) = answer.rejection() {
                 debug!(%rejection, "the member cluster rejected a request");
             }
             let _ = events.send(Event::Answered { id, answer }).await;
@@ -305,7 +302,8 @@ mod tests {
         );
         let (link, events) = mpsc::channel(8);
         let (stop, ledger) = (CancellationToken::new(), Box::new(MemoryLedger::default()));
-        let agent = run(Config::default(), Arc::new(cluster), ledger, Link { events }, stop.clone());
+        let agent =
+            run(Config::default(), Arc::new(cluster), ledger, Link { events }, AgentMetrics::default(), stop.clone());
         let agent = tokio::spawn(agent);
         let (given_up, (outbox, mut messages)) = (CancellationToken::new(), mpsc::channel(1));
         let opened = LinkEvent::Opened(outbox, given_up.clone().drop_guard());

@@ -1,9 +1,12 @@
 //! `hanse agent`: the agent of one member cluster, and `hanse agent check` before it joins.
 
-use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    net::TcpListener,
+    signal::unix::{SignalKind, signal},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -18,6 +21,7 @@ use crate::{
         lease::{Lease, Term},
         ledger::{Ledger, directory::DirectoryLedger, secrets::SecretsLedger},
         link::{self, Turn},
+        metrics::AgentMetrics,
         secrets::Secrets,
     },
     model::Timestamp,
@@ -44,7 +48,7 @@ pub struct Args {
     own: Own,
 }
 
-/// Facts about the cluster that the agent reports.
+/// What the agent reports, about the cluster and about itself.
 #[derive(clap::Args)]
 struct Own {
     /// Name of the cluster, if the token names none
@@ -53,6 +57,9 @@ struct Own {
     /// Additional node label that Applications can select nodes by. Can be repeated
     #[arg(long = "node-label", value_name = "KEY", env = "HANSE_NODE_LABELS", value_delimiter = ',')]
     node_labels: Vec<String>,
+    /// Serve /metrics over HTTP on this address, for example 0.0.0.0:9460 [default: no port is opened]
+    #[arg(long, value_name = "IP:PORT", env = "HANSE_METRICS_LISTEN")]
+    metrics_listen: Option<SocketAddr>,
     /// Name of the pod that the agent runs in: the Lease names it while this replica is active
     #[arg(long, value_name = "NAME", env = "POD_NAME", default_value = "agent", hide = true)]
     pod_name: String,
@@ -150,13 +157,15 @@ async fn check(to: To, dir: Option<PathBuf>, state_namespace: Option<String>) ->
 
 async fn act(to: To, state: State, own: Own, stop: CancellationToken) -> anyhow::Result<ExitCode> {
     let instance = uuid::Uuid::new_v4().to_string();
+    let metrics = AgentMetrics::default();
     match state {
         State::Directory(dir) => {
             // Before anything else: a second agent on the same directory must not even connect.
             let ledger = DirectoryLedger::open(&dir.join("ledger"))?;
             let keep = Arc::new(identity::Directory::open(&dir)?);
             let cluster = to.member().await?;
-            let replica = Replica { to, own, cluster, keep, turn: Turn::default(), instance };
+            let replica = Replica { to, own, cluster, keep, turn: Turn::default(), instance, metrics };
+            replica.serve_metrics().await?;
             heartbeats::during(replica.heartbeats(), replica.serve(Box::new(ledger), stop)).await?;
         }
         State::Secrets(namespace) => {
@@ -166,7 +175,8 @@ async fn act(to: To, state: State, own: Own, stop: CancellationToken) -> anyhow:
             let secrets = Secrets::new(guarded.clone(), &namespace);
             let name = format!("{}_{instance}", own.pod_name);
             let (keep, cluster) = (Arc::new(secrets.clone()), KubeCluster::new(guarded));
-            let replica = Replica { to, own, cluster, keep, turn, instance };
+            let replica = Replica { to, own, cluster, keep, turn, instance, metrics };
+            replica.serve_metrics().await?;
             let mut lease = Lease::new(client, &namespace, &name);
             let term = replica.turn.term.clone();
             let taking_turns = async {
@@ -196,9 +206,19 @@ struct Replica {
     keep: Arc<dyn Keep>,
     turn: Turn,
     instance: String,
+    metrics: AgentMetrics,
 }
 
 impl Replica {
+    /// Until the process ends.
+    async fn serve_metrics(&self) -> anyhow::Result<()> {
+        let Some(address) = self.own.metrics_listen else { return Ok(()) };
+        let listener =
+            TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} for metrics"))?;
+        tokio::spawn(self.metrics.clone().serve(listener, self.turn.clone()));
+        Ok(())
+    }
+
     fn heartbeats(&self) -> heartbeats::Config {
         heartbeats::Config {
             urls: self.to.hubs.clone(),
@@ -254,7 +274,7 @@ impl Replica {
         let link = link::start(link::Config { urls, keep, seed, rejoin, turn }, joined);
         let node_labels = self.own.node_labels.iter().cloned().collect();
         let config = core::Config { instance: self.instance.clone(), seed, node_labels, ..core::Config::default() };
-        Ok(agent::run(config, Arc::new(self.cluster.clone()), ledger, link, stop).await?)
+        Ok(agent::run(config, Arc::new(self.cluster.clone()), ledger, link, self.metrics.clone(), stop).await?)
     }
 }
 

@@ -50,24 +50,29 @@ pub fn resume_key(path: &Path) -> anyhow::Result<Arc<[u8]>> {
 }
 
 /// Writes `admin.kubeconfig` at first start; again where it names another address or authority, or is about to expire.
-pub fn ensure_kubeconfig(pki: &Pki, path: &Path, url: &str, now: Timestamp) -> anyhow::Result<()> {
+/// Returns the expiry of its certificate.
+pub fn ensure_kubeconfig(pki: &Pki, path: &Path, url: &str, now: Timestamp) -> anyhow::Result<Timestamp> {
     match fs::read_to_string(path) {
-        Ok(text) if is_current(&text, pki, url, now) => return Ok(()),
-        Ok(_) => {}
+        Ok(text) => {
+            if let Some(end) = current_until(&text, pki, url, now) {
+                return Ok(end);
+            }
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
     let credentials = pki.sign_person(ADMIN, &[auth::ADMIN_GROUP], pki::ADMIN_LIFETIME, now)?;
     write_durably(path, pki.kubeconfig(url, ADMIN, &credentials).as_bytes(), 0o600)?;
-    Ok(())
+    pki::not_after(&credentials.certificate_pem).context("cannot read the new certificate of the administrator")
 }
 
-fn is_current(text: &str, pki: &Pki, url: &str, now: Timestamp) -> bool {
-    let Ok(found) = serde_saphyr::from_str::<Kubeconfig>(text) else { return false };
-    let (Some(cluster), Some(user)) = (found.clusters.first(), found.users.first()) else { return false };
-    let certificate = pki::decode_pem(&user.user.certificate).and_then(|pem| pki::not_after(&pem));
-    let lasts = certificate.is_some_and(|end| end > now.plus_seconds(pki::ADMIN_LIFETIME.as_secs() as i64 / 3));
-    cluster.cluster.server == url && cluster.cluster.authority == pki::encode_pem(&pki.serving.pem) && lasts
+/// The expiry of the certificate in a kubeconfig that need not be replaced.
+fn current_until(text: &str, pki: &Pki, url: &str, now: Timestamp) -> Option<Timestamp> {
+    let found = serde_saphyr::from_str::<Kubeconfig>(text).ok()?;
+    let (cluster, user) = (&found.clusters.first()?.cluster, &found.users.first()?.user);
+    let end = pki::not_after(&pki::decode_pem(&user.certificate)?)?;
+    let lasts = end > now.plus_seconds(pki::ADMIN_LIFETIME.as_secs() as i64 / 3);
+    (cluster.server == url && cluster.authority == pki::encode_pem(&pki.serving.pem) && lasts).then_some(end)
 }
 
 #[derive(Deserialize)]

@@ -52,6 +52,7 @@ use self::{
     desk::{Post, Questions, Reception},
     join::Joining,
     listen::{Services, Tls},
+    metrics::Metrics,
     peers::members::Waits,
     pki::Pki,
     slices::Slices,
@@ -119,16 +120,17 @@ impl Hub {
         let settling = stop.clone().run_until_cancelled_owned(settle(store.clone(), replica.clone()));
         let settling = tokio::spawn(settling);
         let names = config.server_names(address, &url);
-        let tls = Arc::new(Tls::new(&pki, &uid, pki.server_certificate(&names, now)?)?);
+        let metrics = Arc::new(Metrics::default());
+        pki.expiries().for_each(|(authority, not_after)| metrics.set_expiry(authority, not_after));
+        let tls = Arc::new(Tls::new(&pki, &uid, server_certificate(&pki, &names, &metrics)?)?);
         let kubeconfig = config.dir.join("admin.kubeconfig");
-        identity::ensure_kubeconfig(&pki, &kubeconfig, &url, now)?;
+        metrics.set_expiry("admin", identity::ensure_kubeconfig(&pki, &kubeconfig, &url, now)?);
 
         let slices = Slices::new();
         tasks.spawn(named("slices", slices::run(store.clone(), slices.clone(), stop.clone())));
         // A store without replicas has nobody else to lead.
         let alone = || watch::channel(Leadership { term: 1, leader: Some(ALONE), here: true }).1;
         let leadership = replica.as_ref().map_or_else(alone, |running| running.replica.leadership());
-        let metrics = Arc::new(metrics::Metrics::default());
         let settings = control::Settings {
             metrics: metrics.clone(),
             grace_ms: config.grace.as_millis() as u64,
@@ -159,7 +161,7 @@ impl Hub {
         });
         let (addresses, urls) = watch::channel(vec![url.clone()]);
         tasks.spawn(named("addresses", addresses::follow(store.clone(), addresses, stop.clone())));
-        tasks.spawn(renew_certificate(pki.clone(), tls.clone(), names, stop.clone()));
+        tasks.spawn(renew_certificate(pki.clone(), tls.clone(), names, metrics.clone(), stop.clone()));
 
         let audit = Audit::open(&config.dir.join("audit.log")).context("cannot open the audit log")?;
         let audit = Arc::new(audit);
@@ -382,11 +384,18 @@ fn audit_of_joins(audit: Arc<Audit>, kind: &'static kinds::Kind) -> join::Audit 
     })
 }
 
+fn server_certificate(pki: &Pki, names: &[String], metrics: &Metrics) -> Result<pki::ServerCertificate, pki::Error> {
+    let certificate = pki.server_certificate(names, Timestamp(jiff::Timestamp::now()))?;
+    metrics.set_expiry("server", certificate.not_after);
+    Ok(certificate)
+}
+
 /// Shows a new server certificate when two thirds of the old one's life are over.
 async fn renew_certificate(
     pki: Arc<Pki>,
     tls: Arc<Tls>,
     names: Vec<String>,
+    metrics: Arc<Metrics>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     loop {
@@ -394,7 +403,7 @@ async fn renew_certificate(
             () = stop.cancelled() => return Ok(()),
             () = tokio::time::sleep(pki::SERVER_LIFETIME * 2 / 3) => {}
         }
-        tls.replace_certificate(pki.server_certificate(&names, Timestamp(jiff::Timestamp::now()))?)?;
+        tls.replace_certificate(server_certificate(&pki, &names, &metrics)?)?;
     }
 }
 

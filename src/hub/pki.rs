@@ -124,6 +124,13 @@ impl Pki {
         self.serving.pin()
     }
 
+    /// Name and expiry of each authority.
+    pub fn expiries(&self) -> impl Iterator<Item = (&'static str, Timestamp)> {
+        let Self { serving, people, agents, peers } = self;
+        let all = [("serving-ca", serving), ("people-ca", people), ("agents-ca", agents), ("peers-ca", peers)];
+        all.into_iter().filter_map(|(name, authority)| Some((name, not_after(&authority.pem)?)))
+    }
+
     /// Signs a fresh key for the TLS port; it is never written to disk. `names` are DNS names or addresses.
     pub fn server_certificate(&self, names: &[String], now: Timestamp) -> Result<ServerCertificate, Error> {
         let key = KeyPair::generate()?;

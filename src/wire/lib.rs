@@ -23,6 +23,9 @@ mod to_hub;
 pub use desk::{Asked, Fact, FromDesk, Heard, Question, Ruling, ToDesk};
 pub use join::{Identity, JoinAnswer, JoinCall, RenewCall};
 
+/// Content type of `/metrics`, of hub and agent.
+pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
 /// Generated code.
 #[expect(clippy::large_enum_variant, reason = "its oneofs are as the messages are")]
 pub mod proto {

@@ -158,6 +158,19 @@ pub enum Answer {
     Deleted(Result<Deletion, Rejection>),
 }
 
+impl Answer {
+    /// Why the call failed, if it did.
+    pub fn rejection(&self) -> Option<&Rejection> {
+        match self {
+            Self::Namespace(result) => result.as_ref().err(),
+            Self::Got(result) => result.as_ref().err(),
+            Self::Applied(result) | Self::DryRun(result) => result.as_ref().err(),
+            Self::Compared(result) => result.as_ref().err(),
+            Self::Deleted(result) => result.as_ref().err(),
+        }
+    }
+}
+
 /// Figures of the core. The defaults are the product's.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
@@ -393,6 +406,11 @@ impl Core {
         });
         let own = [self.save_at_ms, self.budget_at_ms, self.orphans.count_at_ms, self.link_wake_at()];
         own.into_iter().chain([works]).flatten().chain(offers).min()
+    }
+
+    /// How many works the ledger holds.
+    pub fn work_count(&self) -> usize {
+        self.works.len()
     }
 
     /// Whatever is due, whatever the event was.

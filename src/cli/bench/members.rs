@@ -251,7 +251,7 @@ impl Member {
         let core = agent::core::Config { instance: name, seed, ..Default::default() };
         let watched = Arc::new(Watched { cluster, number: self.number, told: self.told, writes: self.writes });
         let ledger = Box::new(ledger::memory::MemoryLedger::default());
-        let acting = agent::run(core, watched, ledger, link, stop);
+        let acting = agent::run(core, watched, ledger, link, Default::default(), stop);
         Ok(heartbeats::during(other, acting).await?)
     }
 }

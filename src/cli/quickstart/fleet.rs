@@ -115,7 +115,7 @@ impl Member {
         let link = link::start(link, identity);
         let config = core::Config { instance: uuid::Uuid::new_v4().to_string(), seed, ..core::Config::default() };
         let (stop, ledger) = (CancellationToken::new(), DirectoryLedger::open(&self.dir.join("ledger"))?);
-        let acting = agent::run(config, self.cluster.clone(), Box::new(ledger), link, stop.clone());
+        let acting = agent::run(config, self.cluster.clone(), Box::new(ledger), link, Default::default(), stop.clone());
         self.agent = Some((stop, tokio::spawn(heartbeats::during(other, acting))));
         Ok(())
     }

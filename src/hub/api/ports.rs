@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::{
+    hub::metrics::ReplicaFigures,
     kinds::strict::Finding,
     model::{FieldError, Grant, Uid},
     store::Revision,
@@ -40,6 +41,8 @@ pub trait Overlay: Send + Sync {
 /// The replicas of the hub, as this one sees them. Sync, and of what is in memory: it has to answer when nothing else does.
 pub trait Group: Send + Sync {
     fn show(&self) -> Value;
+
+    fn figures(&self) -> ReplicaFigures;
 }
 
 /// Names of all clusters as this replica knows them; `None` before it has read them. Sync, and from memory: it is asked on

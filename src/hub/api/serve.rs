@@ -134,6 +134,7 @@ fn traceparent(headers: &HeaderMap) -> Option<String> {
 /// What rights are about: one spelling for what has several.
 fn path_of(route: &Result<Route>, path: &str) -> String {
     match route {
+        Ok(Route::Metrics) => auth::METRICS_PATH.to_owned(),
         Ok(Route::Replicas) => auth::REPLICAS_PATH.to_owned(),
         Ok(_) | Err(_) => path.to_owned(),
     }
@@ -389,8 +390,10 @@ async fn pages(api: &Api, parts: &Parts, query: &Query, route: Route) -> Result<
         Route::Health => return health(api, parts.uri.path(), query).await,
         Route::Version => version(),
         Route::Metrics => {
-            let mut response = Response::new(Body::from(api.metrics.text()));
-            let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+            let text = api.metrics.text(api.group.as_ref().map(|group| group.figures())).await;
+            let mut response =
+                Response::new(Body::from(text.map_err(|_| Refusal::internal("cannot encode the metrics"))?));
+            let kind = HeaderValue::from_static(crate::wire::OPENMETRICS);
             response.headers_mut().insert(header::CONTENT_TYPE, kind);
             return Ok(response);
         }

@@ -1,6 +1,6 @@
 //! The one function that says who may do what.
 
-use super::{ADMIN_GROUP, AUTHENTICATED_GROUP, Subject, VIEWER_GROUP};
+use super::{ADMIN_GROUP, AUTHENTICATED_GROUP, MONITORING_GROUP, Subject, VIEWER_GROUP};
 
 /// What a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -25,6 +25,8 @@ pub enum Decision {
 
 /// Tells of the hub's own machines: for who may read all, and nobody else.
 pub const REPLICAS_PATH: &str = "/replicas";
+/// Names every cluster, and costs the leader time.
+pub const METRICS_PATH: &str = "/metrics";
 
 const READ: [&str; 3] = ["get", "list", "watch"];
 
@@ -32,12 +34,14 @@ const READ: [&str; 3] = ["get", "list", "watch"];
 pub fn authorize(subject: &Subject, attributes: &Attributes) -> Decision {
     let is_in = |group: &str| subject.groups.iter().any(|name| name == group);
     let is_path = attributes.resource.is_empty();
+    let is_restricted = [REPLICAS_PATH, METRICS_PATH].contains(&attributes.path.as_str());
     let allowed = is_in(ADMIN_GROUP)
         || is_in(VIEWER_GROUP) && READ.contains(&attributes.verb.as_str())
         // Whoever is somebody may ask who that is and what it may do, and about placement.
         || is_in(AUTHENTICATED_GROUP) && attributes.verb == "create" && is_a_question(attributes)
         // Discovery names kinds, not objects: whoever is somebody may read it, or no client would start.
-        || is_path && is_in(AUTHENTICATED_GROUP) && attributes.verb == "get" && attributes.path != REPLICAS_PATH
+        || is_path && is_in(AUTHENTICATED_GROUP) && attributes.verb == "get" && !is_restricted
+        || is_path && is_in(MONITORING_GROUP) && attributes.verb == "get" && attributes.path == METRICS_PATH
         || is_path && is_health(&attributes.path) && attributes.verb == "get";
     if allowed { Decision::Allow } else { Decision::Deny(refusal(subject, attributes)) }
 }

@@ -12,7 +12,7 @@ use http::{HeaderMap, header};
 
 pub use self::{
     audit::{Audit, Record},
-    authorize::{Attributes, Decision, REPLICAS_PATH, authorize},
+    authorize::{Attributes, Decision, METRICS_PATH, REPLICAS_PATH, authorize},
     tokens::Tokens,
 };
 use super::listen::Peer;
@@ -24,6 +24,8 @@ pub const UNAUTHENTICATED_GROUP: &str = "system:unauthenticated";
 pub const ADMIN_GROUP: &str = "system:masters";
 /// May read everything.
 pub const VIEWER_GROUP: &str = "hanse:viewers";
+/// May read `/metrics`.
+pub const MONITORING_GROUP: &str = "hanse:monitoring";
 
 /// Who a request is from.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -112,6 +112,7 @@ async fn lead(store: &Arc<dyn Store>, settings: &Settings, reception: &Reception
         started: Instant::now(),
         inquiries: Arc::new(Semaphore::new(limits::INQUIRIES_MAX)),
     };
+    let mut scrapes = settings.metrics.lead();
     let mut words = Vec::with_capacity(BURST);
     loop {
         // Messages of agents are only handled once the store has been read.
@@ -125,6 +126,10 @@ async fn lead(store: &Arc<dyn Store>, settings: &Settings, reception: &Reception
                 None => return Err(Error::Closed("its feed has ended".into())),
             },
             _ = opened.words.recv_many(&mut words, BURST), if ready => shell.hear(&mut words).await,
+            Some(scrape) = scrapes.recv(), if ready => {
+                let _gone = scrape.send(shell.turn.figures(shell.now(Instant::now())));
+                true
+            }
             () = tick, if ready => shell.step(Event::Tick).await,
         };
         if !goes_on {
@@ -219,7 +224,7 @@ impl Shell<'_> {
                 Effect::Tell(line, told) => self.tell(line, told),
                 Effect::Fault(fault) => tracing::error!(fault, "control"),
                 Effect::PlacementFault(fault) => {
-                    self.metrics.placement_faults.add(1);
+                    self.metrics.placement_faults.inc();
                     tracing::error!(fault, "a placement was discarded; the last one stays");
                 }
                 Effect::StepDown => return false,

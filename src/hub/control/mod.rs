@@ -23,6 +23,7 @@ use self::{
     brake::{Brake, Losses},
     clusters::Member,
     expiry::Housekeeping,
+    figures::Undelivered,
     hearing::Hearing,
     incidents::Failover,
     index::{Index, Touched},
@@ -63,6 +64,7 @@ mod draining;
 mod driver;
 mod expiry;
 mod failover;
+mod figures;
 mod hearing;
 mod incidents;
 mod index;
@@ -236,6 +238,7 @@ pub struct Controller {
     claims: Claims,
     /// When each Application was last written, for pacing.
     written_ms: BTreeMap<Uid, u64>,
+    undelivered: Undelivered,
     deposed: bool,
     /// The store went back in time: it may be outdated, so nothing is decided from it.
     halted: bool,

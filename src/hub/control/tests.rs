@@ -5,6 +5,7 @@ mod braking;
 mod drain;
 mod edits;
 mod failover;
+mod figures;
 mod hearing;
 mod incidents;
 mod inquiries;

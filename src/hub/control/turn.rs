@@ -16,6 +16,7 @@ use crate::{
             leader::{self, Desk, Line},
         },
         feed::Feed,
+        metrics::ClusterFigures,
     },
     model::{Now, plugin::Judgements},
     store::{Entry, Error, Key, Operation, Outcome, Revision, Transaction},
@@ -100,6 +101,11 @@ impl Turn {
     /// Copies the current inputs of an answer. Changes nothing.
     pub fn inquire(&mut self, now: Now, question: &Question) -> Result<Inquiry, Unanswered> {
         self.controller.inquire(now, question)
+    }
+
+    /// The state of each cluster, for `/metrics`.
+    pub fn figures(&mut self, now: Now) -> Vec<ClusterFigures> {
+        self.controller.figures(now)
     }
 
     fn desk(&mut self, now: Now, heard: Now, event: leader::Event, effects: &mut Vec<Effect>) {

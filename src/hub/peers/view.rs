@@ -19,7 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Network, Report};
 use crate::{
-    hub::api::ports::{Group, Overlay},
+    hub::{
+        api::ports::{Group, Overlay},
+        metrics::ReplicaFigures,
+    },
     model::Uid,
     store::raft::{ReplicaId, Role},
 };
@@ -72,6 +75,10 @@ impl View {
             }
         }
         Ok(())
+    }
+
+    fn own<'a>(&self, answers: &'a BTreeMap<ReplicaId, Answer>) -> Option<&'a Report> {
+        answers.get(&self.network.replica()?)?.as_ref().ok()
     }
 
     /// One round: whoever does not answer within the interval does not answer.
@@ -166,20 +173,34 @@ impl Overlay for View {
     }
 }
 
+fn figures(own: Option<&Report>, answers: &BTreeMap<ReplicaId, Answer>) -> ReplicaFigures {
+    let voters = own.iter().flat_map(|own| &own.status.members).filter(|(_, member)| !member.learner);
+    let voters: BTreeSet<ReplicaId> = voters.map(|(id, _)| *id).collect();
+    let answering =
+        voters.iter().filter(|id| matches!(answers.get(id), Some(Ok(report)) if report.status.stopped.is_none()));
+    ReplicaFigures {
+        voters: voters.len(),
+        answering: answering.count(),
+        store_bytes: own.map_or(0, |own| own.disk_bytes),
+    }
+}
+
 impl Group for View {
+    fn figures(&self) -> ReplicaFigures {
+        let answers = self.answers.read();
+        figures(self.own(&answers), &answers)
+    }
+
     fn show(&self) -> Value {
         let answers = self.answers.read();
-        let own = self.network.replica().and_then(|id| answers.get(&id)?.as_ref().ok());
-        let voters = own.iter().flat_map(|own| &own.status.members).filter(|(_, member)| !member.learner);
-        let voters: BTreeSet<ReplicaId> = voters.map(|(id, _)| *id).collect();
-        let answering =
-            voters.iter().filter(|id| matches!(answers.get(id), Some(Ok(report)) if report.status.stopped.is_none()));
+        let own = self.own(&answers);
+        let ReplicaFigures { voters, answering, .. } = figures(own, &answers);
         json!({
             "replica": self.network.replica(),
             "leader": own.and_then(|own| own.status.leadership.leader),
             "term": own.map(|own| own.status.leadership.term),
-            "voters": voters.len(),
-            "answering": answering.count(),
+            "voters": voters,
+            "answering": answering,
             "replicas": statuses(&answers).into_iter().map(|(id, status)| {
                 json!({"name": id.to_string(), "peerAddress": self.network.address(id), "status": status})
             }).collect::<Vec<_>>(),

@@ -214,6 +214,11 @@ async fn who_one_is_decides_what_one_may() {
     hub.send(anonymous(), get(APPS)).await.refused(403, "Forbidden", "User \"system:anonymous\" cannot list resource");
     hub.send(person(&["hanse:viewers"]), get(APPS)).await.expect(200);
     hub.send(person(&[]), get("/apis")).await.expect(200);
+    for spelling in ["/metrics", "/metrics/", "/%6detrics"] {
+        hub.send(person(&[]), get(spelling)).await.expect(403);
+        hub.send(person(&["hanse:monitoring"]), get(spelling)).await.expect(200);
+    }
+    hub.send(person(&["hanse:monitoring"]), get(APPS)).await.expect(403);
     for spelling in ["/replicas", "/replicas/", "//replicas", "/%72eplicas"] {
         hub.send(person(&[]), get(spelling)).await.refused(403, "Forbidden", "cannot get path");
         hub.send(person(&["hanse:viewers"]), get(spelling)).await.refused(404, "NotFound", "not find");
