@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hanse::model::Digest;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::applications::{divided, web};
 use crate::control_plane::fleet;
@@ -104,10 +104,22 @@ fn prometheus_scrapes_hub_and_agent_and_sees_a_false_alarm() {
     federation.make_namespace("monitored");
     federation.apply(&web("monitored", "web", 6, "10m", divided()));
     federation.wait_until_running("monitored", "web");
+    let expose = ["patch", "service", "web", "--patch", r#"{"spec": {"externalIPs": ["192.0.2.1"]}}"#];
+    members[0].kubectl().namespace("monitored").args(expose).ok();
+    let endpoints = json!([{
+        "cluster": "eu", "component": "web", "kind": "Service", "name": "web",
+        "addresses": ["192.0.2.1"], "ports": [80], "serving": true,
+    }]);
+    federation.wait_for_application("monitored", "web", "be exposed", |web| web["status"]["endpoints"] == endpoints);
 
     eu.kill();
     prometheus.wait_for(r#"ALERTS{alertname="HanseClusterFailedOver", member="eu", alertstate="firing"}"#);
     prometheus.wait_for(r#"hanse_cluster_stand_in_replicas_ready{member="eu"} > 0"#);
+    assert_eq!(
+        federation.application("monitored", "web")["status"]["endpoints"],
+        endpoints,
+        "users may still reach eu"
+    );
     eu.flags = vec!["--metrics-listen".into(), address];
     eu.start(members[0]);
     prometheus.wait_for("hanse_agent_connected == 1 and hanse_agent_active == 1 and hanse_agent_works == 1");

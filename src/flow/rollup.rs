@@ -23,6 +23,7 @@ use crate::{
     },
 };
 
+mod endpoints;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -103,6 +104,10 @@ pub fn status(now: Now, facts: &Facts<'_>) -> Value {
     }
     if let Some(placement) = facts.placement {
         status["placement"] = placement_json(facts, placement);
+    }
+    let endpoints = endpoints::endpoints(facts);
+    if !endpoints.is_empty() {
+        status["endpoints"] = endpoints.into();
     }
     status
 }
@@ -221,6 +226,7 @@ impl<'a> Progress<'a> {
         let (from, to) = (name_of(placement, &hold.cluster), name_of(placement, &hold.waits_for));
         let what = hold.replicas.map_or_else(|| hold.component.clone(), |count| replicas_of(count, &hold.component));
         let stay = match hold.replicas {
+            _ if hold.until.is_some() => format!("{} is healthy in {to}", hold.component),
             None | Some(1) if hold.waits_for == hold.cluster => format!("{what} stays in {from} until it is ready"),
             Some(_) if hold.waits_for == hold.cluster => format!("{what} stay in {from} until it is ready"),
             None | Some(1) => format!("{what} stays in {from} until its replacement in {to} is healthy"),
@@ -541,13 +547,17 @@ pub fn lingering<'a>(row: &Row, report: Option<&'a Report>) -> impl Iterator<Ite
 }
 
 /// Why a replacement is not healthy, in the member's words, and how long it has been waited for; or why nothing is heard of
-/// it.
+/// it; or until when the old part stays although it is healthy.
 pub fn obstacle(
     placement: &Placement,
     reports: &BTreeMap<Uid, Arc<Report>>,
     clusters: &BTreeMap<Uid, Option<Outage>>,
     hold: &Hold,
 ) -> Option<String> {
+    if let Some(until) = hold.until {
+        let cluster = name_of(placement, &hold.cluster);
+        return Some(format!("kept in {cluster} until {until} so that traffic can follow"));
+    }
     if let Some(outage) = clusters.get(&hold.waits_for).copied().flatten() {
         return Some(format!("because {}", outage.words(name_of(placement, &hold.waits_for))));
     }

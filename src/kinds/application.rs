@@ -433,6 +433,10 @@ fn status() -> Schema {
             Schema::object([("name", text()), ("revision", Schema::integer()), ("revisionHash", text())]),
         ),
         ("appliedResources", Schema::array(resource)),
+        (
+            "endpoints",
+            Schema::array(Schema::free_form()).describe("External addresses of Services and Ingresses, by cluster."),
+        ),
         ("workflow", Schema::free_form()),
         ("policy", Schema::any()),
         (

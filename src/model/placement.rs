@@ -36,7 +36,7 @@ pub struct Placement {
     /// Of those, components whose policies select no cluster: they stay where they run.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unselected: BTreeSet<String>,
-    /// What is to leave a cluster and is still there, for people: no decision is made from it.
+    /// What is to leave a cluster and is still there. Decisions read only its times.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<Hold>,
     /// What runs in place of replicas in lost clusters; in order.
@@ -174,6 +174,9 @@ pub struct Hold {
     pub waits_for: Uid,
     /// When it began.
     pub since: Timestamp,
+    /// The replacement is healthy, and the part stays until this time so that traffic can follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
 }
 
 /// Replicas of a component that run in a cluster because another one is lost. They end when that one is back.

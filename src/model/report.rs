@@ -39,6 +39,43 @@ pub struct Report {
     /// Objects of the work that run to an end and began here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<Run>,
+    /// At most [`ENDPOINTS_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// Endpoints of one report; also addresses, hosts and ports of one endpoint.
+pub const ENDPOINTS_MAX: usize = 16;
+
+/// A Service or an Ingress that can be reached from outside its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Endpoint {
+    pub component: String,
+    pub kind: String,
+    pub name: String,
+    /// IP addresses and DNS names.
+    pub addresses: Vec<String>,
+    /// Host names of the rules of an Ingress.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
+}
+
+impl Endpoint {
+    /// With lists and names of bounded length. Programs use addresses and hosts, so an invalid one is dropped, not cut.
+    pub fn bounded(mut self) -> Self {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".:-*".contains(c);
+        for names in [&mut self.addresses, &mut self.hosts] {
+            names.retain(|name| (1..=WORD_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed));
+            names.truncate(ENDPOINTS_MAX);
+        }
+        self.ports.truncate(ENDPOINTS_MAX);
+        let [component, kind, name] =
+            [self.component, self.kind, self.name].map(|word| text::cut(word, WORD_BYTES_MAX));
+        Self { component, kind, name, ..self }
+    }
 }
 
 impl Report {

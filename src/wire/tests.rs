@@ -15,7 +15,9 @@ use crate::model::{
     incident::{PodGroup, Uptimes},
     placement::Patch,
     protocol::{Hello, LedgerLine, Refuse, ResumeToken, ToAgent, ToHub, Welcome},
-    report::{ComponentReport, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport},
+    report::{
+        ComponentReport, Endpoint, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport,
+    },
     run::{Run, RunState},
     sketch::{NamespaceRules, NodeKind, SHAPES_MAX, Shape},
     work::{Manifest, Removal, RemovalReason},
@@ -175,6 +177,12 @@ fn object_report() -> impl Strategy<Value = ObjectReport> {
     )
 }
 
+fn endpoint() -> impl Strategy<Value = Endpoint> {
+    (name(), name(), name(), vec(name(), 0..3), vec(name(), 0..3), vec(any::<u16>(), 0..3)).prop_map(
+        |(component, kind, name, addresses, hosts, ports)| Endpoint { component, kind, name, addresses, hosts, ports },
+    )
+}
+
 fn report() -> impl Strategy<Value = Report> {
     let replicas = any::<[u32; 5]>().prop_map(|[desired, ready, updated, outdated, bound]| ReplicaCount {
         desired,
@@ -199,9 +207,9 @@ fn report() -> impl Strategy<Value = Report> {
     let refused = (text(), text()).prop_map(|(reason, message)| Refused { reason, message });
     let head = (uid(), uid(), any::<u64>(), name(), any::<bool>(), option::of(refused));
     let notice = (text(), text()).prop_map(|(reason, message)| Notice { reason, message });
-    let told = (vec(run(), 0..3), vec(notice, 0..3));
+    let told = (vec(run(), 0..3), vec(notice, 0..3), vec(endpoint(), 0..3));
     let body = (vec(component, 0..3), vec(object_report(), 0..3), vec(object_ref(), 0..3), text(), told);
-    (head, body).prop_map(|(head, (components, objects, removed, trace, (runs, notices)))| {
+    (head, body).prop_map(|(head, (components, objects, removed, trace, (runs, notices, endpoints)))| {
         let (application, cluster, generation, revision, applied, refused) = head;
         Report {
             application,
@@ -216,6 +224,7 @@ fn report() -> impl Strategy<Value = Report> {
             trace,
             runs,
             notices,
+            endpoints,
         }
     })
 }

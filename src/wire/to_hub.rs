@@ -13,7 +13,10 @@ use crate::model::{
     cluster::Facts,
     incident::{POD_GROUPS_MAX, PodGroup, Uptimes},
     protocol::{Heartbeat, Hello, LedgerLine, ResumeToken, ToHub},
-    report::{ComponentReport, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport},
+    report::{
+        ComponentReport, ENDPOINTS_MAX, Endpoint, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount,
+        WorkloadReport,
+    },
 };
 
 impl From<&ToHub> for proto::ToHub {
@@ -224,6 +227,7 @@ impl From<&Report> for proto::Report {
             trace: report.trace.clone(),
             runs: report.runs.iter().map(Into::into).collect(),
             notices: report.notices.iter().map(notice).collect(),
+            endpoints: report.endpoints.iter().map(Into::into).collect(),
         }
     }
 }
@@ -251,7 +255,22 @@ impl TryFrom<proto::Report> for Report {
             trace: word("trace", report.trace)?,
             runs: list("runs", limits::MANIFESTS_MAX, report.runs, TryInto::try_into)?,
             notices: report.notices.into_iter().take(limits::NOTICES_MAX).map(notice).collect(),
+            endpoints: report.endpoints.into_iter().take(ENDPOINTS_MAX).map(Into::into).collect(),
         })
+    }
+}
+
+impl From<&Endpoint> for proto::Endpoint {
+    fn from(endpoint: &Endpoint) -> Self {
+        let Endpoint { component, kind, name, addresses, hosts, ports } = endpoint.clone();
+        Self { component, kind, name, addresses, hosts, ports: ports.into_iter().map(u32::from).collect() }
+    }
+}
+
+impl From<proto::Endpoint> for Endpoint {
+    fn from(proto::Endpoint { component, kind, name, addresses, hosts, ports }: proto::Endpoint) -> Self {
+        let ports = ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
+        Self { component, kind, name, addresses, hosts, ports }.bounded()
     }
 }
 

@@ -186,5 +186,5 @@ fn observed(run: &Run) -> Observed {
             ),
         ),
     };
-    Observed { health, reason: reason.into(), message, replicas: has_pods.then(ReplicaCount::default) }
+    Observed { health, reason: reason.into(), message, replicas: has_pods.then(ReplicaCount::default), endpoint: None }
 }

@@ -15,6 +15,8 @@ pub const CALM_GRACES: u64 = 30;
 /// How long a cluster has to be ready before its loss is graded: 2 min. After a power cut, the API server shows the pods
 /// as ready until their nodes report or time out.
 pub const GRADE_GRACES: u64 = 12;
+/// How long a part with an external address stays after its replacement is healthy: 2 min.
+pub const OVERLAP_GRACES: u64 = 12;
 /// How long a cluster has to be ready before it counts again: 10 min, and at most 2 h.
 const HEALTHY_GRACES: u64 = 60;
 const HEALTHY_GRACES_MAX: u64 = 720;

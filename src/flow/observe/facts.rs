@@ -152,7 +152,7 @@ fn amounts_by(map: Option<&Value>, rounded: fn(&str, Quantity) -> i64) -> Resour
     amounts
 }
 
-fn string(object: &Value, pointer: &str) -> String {
+pub(super) fn string(object: &Value, pointer: &str) -> String {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
@@ -161,7 +161,7 @@ fn strings(map: Option<&Value>) -> BTreeMap<String, String> {
     entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
-fn items<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> {
+pub(super) fn items<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> {
     object.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 

@@ -60,11 +60,11 @@ fn healthy(message: &str) -> Observed {
 }
 
 fn progressing(reason: &str, message: &str) -> Observed {
-    Observed { health: Health::Progressing, reason: reason.into(), message: message.into(), replicas: None }
+    Observed { health: Health::Progressing, reason: reason.into(), message: message.into(), ..Observed::default() }
 }
 
 fn unhealthy(reason: &str, message: &str) -> Observed {
-    Observed { health: Health::Unhealthy, reason: reason.into(), message: message.into(), replicas: None }
+    Observed { health: Health::Unhealthy, reason: reason.into(), message: message.into(), ..Observed::default() }
 }
 
 impl Observed {

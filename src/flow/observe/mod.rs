@@ -8,15 +8,18 @@ use std::collections::BTreeMap;
 use crate::model::{
     ObjectRef, Report, Resources, Uid, Work,
     quantity::PODS,
-    report::{ComponentReport, Health, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport},
+    report::{
+        ComponentReport, ENDPOINTS_MAX, Endpoint, Health, ObjectReport, ObjectState, Refused, ReplicaCount,
+        WorkloadReport,
+    },
 };
 
+mod endpoint;
 pub mod facts;
 mod health;
 pub mod lack;
 mod reported;
 
-pub use health::observe;
 pub use reported::Reported;
 
 /// The health of one live object, from its own status.
@@ -28,6 +31,8 @@ pub struct Observed {
     pub message: String,
     /// For workloads with replicas; `bound` is counted elsewhere.
     pub replicas: Option<ReplicaCount>,
+    /// For Services and Ingresses with an external address.
+    pub endpoint: Option<Box<Endpoint>>,
 }
 
 impl Observed {
@@ -39,7 +44,7 @@ impl Observed {
 
 impl Default for Observed {
     fn default() -> Self {
-        Self { health: Health::Unknown, reason: String::new(), message: String::new(), replicas: None }
+        Self { health: Health::Unknown, reason: String::new(), message: String::new(), replicas: None, endpoint: None }
     }
 }
 
@@ -70,6 +75,11 @@ pub struct Standing<'a> {
     pub pods: Pods,
 }
 
+/// The health and the endpoint of a live object.
+pub fn observe(live: &serde_json::Value) -> Observed {
+    Observed { endpoint: endpoint::endpoint(live).map(Box::new), ..health::observe(live) }
+}
+
 /// Sums a work up. `standings` are its manifests in order, then the removals that are not done.
 pub fn report(work: &Work, standings: &[Standing<'_>], removed: &[ObjectRef], refused: Option<Refused>) -> Report {
     let manifests = || standings.iter().filter(|standing| !standing.component.is_empty());
@@ -81,6 +91,10 @@ pub fn report(work: &Work, standings: &[Standing<'_>], removed: &[ObjectRef], re
         }
         of_it.push(standing);
     }
+    let endpoint = |standing: &Standing<'_>| {
+        let endpoint = standing.observed?.endpoint.as_deref()?;
+        Some(Endpoint { component: standing.component.to_owned(), ..endpoint.clone() })
+    };
     Report {
         application: work.application_uid.clone(),
         cluster: work.cluster.clone(),
@@ -94,6 +108,7 @@ pub fn report(work: &Work, standings: &[Standing<'_>], removed: &[ObjectRef], re
         trace: work.trace.clone(),
         runs: Vec::new(),
         notices: Vec::new(),
+        endpoints: manifests().filter_map(endpoint).take(ENDPOINTS_MAX).collect(),
     }
 }
 

@@ -270,7 +270,14 @@ fn nothing() -> Next<'static> {
 
 fn leaves(cluster: &str) -> Hold {
     let since = Timestamp::from_seconds(0);
-    Hold { component: "pay".into(), cluster: cluster.into(), replicas: None, waits_for: "us".into(), since }
+    Hold {
+        component: "pay".into(),
+        cluster: cluster.into(),
+        replicas: None,
+        waits_for: "us".into(),
+        since,
+        until: None,
+    }
 }
 
 fn removal() -> Removal {

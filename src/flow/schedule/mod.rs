@@ -103,6 +103,8 @@ pub struct Problem {
     pub evictions: Evictions,
     /// Totals up to this number are confirmed by a user, even if they are many times what runs and do not fit.
     pub confirmed: u32,
+    /// How long a part with an external address stays after its replacement is healthy; 0 for no overlap.
+    pub overlap_seconds: u32,
 }
 
 /// The components of revisions that clusters run, other than the one to place.

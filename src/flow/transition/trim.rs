@@ -24,6 +24,8 @@ use crate::{
     schedule::{Eviction, Keeps, Problem, Solution},
 };
 
+mod overlap;
+
 /// Adds to the solver's answer what may not leave yet, and reports it.
 pub fn trim(fleet: &Fleet, problem: &Problem, solution: &mut Solution) {
     let Some(previous) = &problem.previous else { return };
@@ -46,13 +48,17 @@ pub fn trim(fleet: &Fleet, problem: &Problem, solution: &mut Solution) {
     let (divided, whole): (Vec<_>, Vec<_>) = trim.components(solution).partition(is_divided);
     let mut holds: Vec<Hold> = divided.iter().flat_map(|component| trim.replicas(solution, component)).collect();
     holds.extend(trim.wholes(solution, &whole, &holds));
+    if problem.overlap_seconds > 0 {
+        trim.overlap(solution, &mut holds);
+    }
     holds.sort();
     for hold in &mut holds {
         trim.keep(solution, hold);
     }
     trim.explain_reductions(solution);
     let evictions = holds.iter().flat_map(|hold| trim.evictions(&hold.cluster, &hold.component));
-    let overdue = evictions.filter_map(|eviction| eviction.migrate_until);
+    let overdue =
+        evictions.filter_map(|eviction| eviction.migrate_until).chain(holds.iter().filter_map(|hold| hold.until));
     solution.until = solution.until.into_iter().chain(overdue.filter(|end| *end > problem.now)).min();
     solution.holds = holds;
 }
@@ -274,7 +280,7 @@ impl<'a> Trim<'a> {
         let known = self.problem.previous.iter().flat_map(|placement| placement.holds_in(cluster));
         let since = known.filter(|hold| hold.component == component).map(|hold| hold.since).next();
         let (component, since) = (component.to_owned(), since.unwrap_or(self.problem.now));
-        Hold { component, cluster: cluster.clone(), replicas, waits_for, since }
+        Hold { component, cluster: cluster.clone(), replicas, waits_for, since, until: None }
     }
 
     /// Adds what stays to the answer.

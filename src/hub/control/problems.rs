@@ -6,7 +6,10 @@ use serde_json::Value;
 
 use super::{Controller, revisions::Snapshot};
 use crate::{
-    flow::schedule::{Last, Problem, Running, Solution},
+    flow::{
+        failover::times::OVERLAP_GRACES,
+        schedule::{Last, Problem, Running, Solution},
+    },
     kinds::application::confirmed_replicas,
     model::{
         Application, Now, Placement,
@@ -48,6 +51,7 @@ impl Controller {
             running: Running { revisions: others.into_iter().filter_map(runs).collect(), resumed },
             last: self.last(&previous, revision),
             reports: self.index.reports_of(&uid),
+            overlap_seconds: (OVERLAP_GRACES * self.settings.grace_ms / 1000).try_into().unwrap_or(u32::MAX),
             evictions: self.evictions(&uid),
             lost: self.lost(now, application, &previous),
             previous: Some(previous),

@@ -4,6 +4,7 @@ mod binding;
 mod braking;
 mod drain;
 mod edits;
+mod endpoints;
 mod failover;
 mod figures;
 mod hearing;

@@ -132,6 +132,7 @@ impl Case {
         };
         let last = self.revisions.last().filter(is_other);
         Problem {
+            overlap_seconds: 0,
             now: self.now,
             policies: self.policies.clone(),
             components: self.components.clone().into(),

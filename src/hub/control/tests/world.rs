@@ -20,7 +20,7 @@ use crate::{
         Now, ObjectRef, Placement, Report, Resources, Sketch, Timestamp, Uid, Work,
         plugin::{Judgements, Question},
         quantity::{CPU, PODS},
-        report::{ComponentReport, Health, ObjectReport, ObjectState, ReplicaCount, WorkloadReport},
+        report::{ComponentReport, Endpoint, Health, ObjectReport, ObjectState, ReplicaCount, WorkloadReport},
         sketch::Shape,
         work::Removal,
     },
@@ -74,6 +74,8 @@ pub struct Agent {
     pub scales: bool,
     /// Its member says no to whatever is applied.
     pub refuses: bool,
+    /// Each component has a load balancer with this address.
+    pub address: Option<String>,
     pub works: BTreeMap<Uid, Work>,
     pub objects: BTreeMap<ObjectRef, (Uid, u32)>,
     /// What a pod of each asks for, in thousandths of a core.
@@ -490,7 +492,12 @@ impl Agent {
                 });
             }
         }
+        let endpoint = |ComponentReport { name, .. }: &ComponentReport| {
+            let (component, addresses) = (name.clone(), vec![self.address.clone()?]);
+            Some(Endpoint { component, kind: "Service".into(), name: name.clone(), addresses, ..Endpoint::default() })
+        };
         Report {
+            endpoints: components.iter().filter_map(endpoint).collect(),
             application: work.application_uid.clone(),
             cluster: work.cluster.clone(),
             generation: work.generation,
