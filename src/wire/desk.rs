@@ -58,7 +58,7 @@ pub struct Heard {
 pub enum Fact {
     /// A sign of life and nothing else.
     Beat,
-    Facts(Facts),
+    Facts(Box<Facts>),
     Sketch(Sketch),
     /// Numbered, so that [`FromDesk::Settled`] can say which it is done with.
     Report {
@@ -226,7 +226,7 @@ impl From<&Fact> for proto::desk_said::Fact {
     fn from(fact: &Fact) -> Self {
         match fact {
             Fact::Beat => Self::Beat(proto::Beat {}),
-            Fact::Facts(facts) => Self::Facts(facts.into()),
+            Fact::Facts(facts) => Self::Facts(facts.as_ref().into()),
             Fact::Sketch(sketch) => Self::Sketch(sketch.into()),
             Fact::Report { number, report } => {
                 Self::Report(proto::DeskReport { number: *number, report: Some(report.as_ref().into()) })
@@ -242,7 +242,7 @@ impl TryFrom<proto::desk_said::Fact> for Fact {
         use proto::desk_said::Fact as Wire;
         Ok(match fact {
             Wire::Beat(proto::Beat {}) => Self::Beat,
-            Wire::Facts(facts) => Self::Facts(facts.try_into()?),
+            Wire::Facts(facts) => Self::Facts(Box::new(facts.try_into()?)),
             Wire::Sketch(sketch) => Self::Sketch(sketch.into()),
             Wire::Report(numbered) => {
                 let report = numbered.report.ok_or(Invalid::Missing("report"))?;

@@ -158,7 +158,7 @@ impl Desk {
         self.beaten.insert(cluster.clone());
         effects.push(Effect::HandOn(match fact {
             Fact::Beat => FromAgent::Beat { cluster },
-            Fact::Facts(facts) => FromAgent::Facts { cluster, facts },
+            Fact::Facts(facts) => FromAgent::Facts { cluster, facts: *facts },
             Fact::Sketch(sketch) => FromAgent::Sketch { cluster, sketch },
             Fact::Report { number, report } => {
                 self.handed += 1;

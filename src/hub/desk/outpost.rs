@@ -388,7 +388,7 @@ impl Live {
         let fact = if std::mem::take(&mut self.beat) {
             Fact::Beat
         } else if std::mem::take(&mut self.facts_due) {
-            Fact::Facts(self.facts.clone()?)
+            Fact::Facts(Box::new(self.facts.clone()?))
         } else if std::mem::take(&mut self.sketch_due) {
             Fact::Sketch(self.sketch.clone()?)
         } else {
