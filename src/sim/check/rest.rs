@@ -16,6 +16,9 @@ use crate::{
     store::object,
 };
 
+/// Steps of an incident that time alone causes after everything is healed: the grade and the return.
+const TIMED_STEPS_MAX: usize = 2;
+
 impl World {
     /// What must hold once everything is healed and at rest.
     pub fn check_at_rest(&mut self) {
@@ -122,9 +125,22 @@ impl World {
 
     /// Rule 13: lets `ms` pass in which nothing may be written, by the hub or in a member.
     pub fn check_silence(&mut self, ms: u64) {
+        self.check_silence_between_steps(ms, TIMED_STEPS_MAX * self.sites().len());
+    }
+
+    /// If an incident makes a step meanwhile, the check begins again when its effects are over, at most `steps` times.
+    fn check_silence_between_steps(&mut self, ms: u64, steps: usize) {
+        let records = |world: &Self| -> Vec<Value> {
+            world.objects(&kinds::CLUSTER).iter().map(|cluster| cluster["status"]["failovers"].clone()).collect()
+        };
+        let recorded = records(self);
         let counts = |world: &Self| world.sites().iter().map(|site| site.member.counts()).collect::<Vec<_>>();
         let (writes, members, log) = (self.check.hub_writes, counts(self), self.group.check.entries());
         self.run_for(ms);
+        if steps > 0 && records(self) != recorded {
+            self.run_for(ms);
+            return self.check_silence_between_steps(ms, steps - 1);
+        }
         // Forgetting history follows the writes after a while.
         if self.group.check.entries() > log {
             let what = format!("{} log entries when nothing changed", self.group.check.entries() - log);
