@@ -216,7 +216,7 @@ async fn who_one_is_decides_what_one_may() {
     hub.send(person(&[]), get("/apis")).await.expect(200);
     for spelling in ["/metrics", "/metrics/", "/%6detrics"] {
         hub.send(person(&[]), get(spelling)).await.expect(403);
-        hub.send(person(&["hanse:monitoring"]), get(spelling)).await.expect(200);
+        assert!(hub.send(person(&["hanse:monitoring"]), get(spelling)).await.bytes.ends_with(b"# EOF\n"));
     }
     hub.send(person(&["hanse:monitoring"]), get(APPS)).await.expect(403);
     for spelling in ["/replicas", "/replicas/", "//replicas", "/%72eplicas"] {
