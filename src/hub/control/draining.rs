@@ -39,6 +39,8 @@ impl Controller {
         for application in self.index.tenants.get(uid).into_iter().flatten() {
             let Some(placement) = self.placement(application) else { continue };
             let Some(row) = placement.rows.iter().find(|row| row.cluster == *uid) else { continue };
+            // The end of an overlap is a decision that is due, but much later.
+            let overlaps = placement.holds_in(uid).any(|hold| hold.until.is_some());
             match why_stuck(&placement, uid, row.components.keys()) {
                 _ if row.only_removes() => {
                     let report = self.index.report(application, uid);
@@ -46,7 +48,7 @@ impl Controller {
                     let why = why.map(|object| format!(", {} {}", object.object, object.message)).unwrap_or_default();
                     removing.push(format!("{}{why}", placement.application));
                 }
-                _ if self.is_deciding(application) => moving.push(placement.application.to_string()),
+                _ if self.is_deciding(application) && !overlaps => moving.push(placement.application.to_string()),
                 Some(_) if self.is_over(application, row) => {}
                 Some(why) => stuck.push(format!("{}: {why}", placement.application)),
                 None => {
