@@ -31,8 +31,10 @@ impl Settling {
 
     /// Clusters that keep what they run of an Application for now.
     pub fn holds(&self, now_ms: u64, placement: Option<&Placement>) -> BTreeSet<Uid> {
-        let rows = placement.filter(|_| now_ms < self.until_ms).into_iter().flat_map(|placement| &placement.rows);
-        rows.map(|row| row.cluster.clone()).collect()
+        let Some(placement) = placement.filter(|_| now_ms < self.until_ms) else { return BTreeSet::new() };
+        // A move that only waits for the traffic is not undone: its healthy replacements would be the surplus.
+        let is_left = |cluster: &Uid| placement.holds_in(cluster).any(|hold| hold.until.is_some());
+        placement.rows.iter().map(|row| row.cluster.clone()).filter(|cluster| !is_left(cluster)).collect()
     }
 
     /// When Applications that were kept in place have to be decided again.

@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 
 use super::world::{World, divided};
-use crate::{kinds::CLUSTER, model::Uid};
+use crate::{
+    kinds::{APPLICATION, CLUSTER, application::REBALANCE_ANNOTATION},
+    model::Uid,
+};
 
 /// `web` with a load balancer in each cluster; without a policy it runs in `eu`.
 fn exposed(policies: Value) -> (World, Uid) {
@@ -47,10 +50,14 @@ fn a_planned_move_keeps_all_old_replicas_for_two_minutes_after_the_new_ones_are_
         assert!(endpoint(&world, "eu")["leavesAt"].is_null(), "traffic has nowhere to go");
         ["ap", "us"].iter().for_each(|cluster| world.agent(cluster).unready = false);
         world.pass(60_000);
+        let overlapping = world.placement(&web).map(|placement| (placement.rows, placement.holds));
         world.restart();
         world.pass(15_000);
+        world.edit(&CLUSTER, "", "eu", |cluster| cluster["metadata"]["labels"]["ring"] = json!("1"));
+        world.pass(5_000);
         let quiet = world.store.revision();
-        world.pass(40_000);
+        world.pass(35_000);
+        assert_eq!(world.placement(&web).map(|placement| (placement.rows, placement.holds)), overlapping);
         assert_eq!((world.shares(&web).get("eu"), world.store.revision()), (Some(&before), quiet));
         assert!(endpoint(&world, "eu")["leavesAt"].is_string());
         for waits in
@@ -95,4 +102,22 @@ fn a_stand_in_stays_until_traffic_has_returned() {
     assert_eq!(world.shares(&web).len(), 2);
     world.pass(90_000);
     assert_eq!(world.shares(&web), [("eu".to_owned(), 6)].into());
+}
+
+#[test]
+fn a_rebalance_and_a_changed_policy_end_after_the_overlap() {
+    let placement = |properties: Value| json!([{"name": "p", "type": "placement", "properties": properties}]);
+    let (mut world, web) = exposed(divided());
+    world.apply("web", 6, placement(json!({"mode": "Divided", "clusters": ["ap", "us"]})));
+    world.pass(110_000);
+    assert_eq!(world.shares(&web).values().sum::<u32>(), 8);
+    world.pass(20_000);
+    assert_eq!(world.shares(&web), [("ap".to_owned(), 3), ("us".to_owned(), 3)].into());
+
+    world.apply("web", 6, placement(json!({"mode": "Divided", "division": "Aggregated", "clusters": ["ap", "us"]})));
+    world.edit(&APPLICATION, "default", "web", |web| web["metadata"]["annotations"][REBALANCE_ANNOTATION] = json!("1"));
+    world.pass(110_000);
+    assert_eq!(world.shares(&web).len(), 2);
+    world.pass(120_000);
+    assert_eq!(Vec::from_iter(world.shares(&web).into_values()), [6]);
 }
