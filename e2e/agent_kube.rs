@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use hanse::agent::check;
 use hanse::agent::cluster::kube::KubeCluster;
-use hanse::agent::cluster::{Capacity, Cluster, Deletion, Edit, Live, OWNER_LABEL, Rejection};
+use hanse::agent::cluster::{Capacity, Cluster, Deletion, Edit, Live, OWNER_LABEL, Propagation, Rejection};
 use hanse::agent::deploy;
 use hanse::agent::lease::{Lease, Term};
 use hanse::agent::ledger::secrets::SecretsLedger;
@@ -77,7 +77,7 @@ impl Ground {
     }
 
     fn delete(&self, namespace: &str, object: &ObjectRef, uid: &Uid) -> Result<Deletion, Rejection> {
-        self.runtime.block_on(self.agent.delete(namespace, object, uid))
+        self.runtime.block_on(self.agent.delete(namespace, object, uid, Propagation::Background))
     }
 }
 
@@ -368,7 +368,11 @@ fn watches_begin_with_all_there_is_and_tell_every_change() {
             }
         };
         tokio::time::timeout(SOON, healthy).await.expect("two pods are ready");
-        ground.agent.delete(namespace, &reference(&desired), &uid(&stored)).await.expect("deleted");
+        ground
+            .agent
+            .delete(namespace, &reference(&desired), &uid(&stored), Propagation::Background)
+            .await
+            .expect("deleted");
         let gone = async { while news.next().await != Some(Live::Deleted(reference(&desired))) {} };
         tokio::time::timeout(SOON, gone).await.expect("the deletion is told");
     });

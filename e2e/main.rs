@@ -35,6 +35,7 @@ mod replicas_agents;
 mod scenarios_application;
 mod scenarios_burst;
 mod scenarios_draining;
+mod scenarios_fencing;
 mod scenarios_hearing;
 mod scenarios_jobs;
 mod scenarios_joining;

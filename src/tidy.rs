@@ -181,16 +181,13 @@ fn every_module_has_its_row_in_the_table() {
     assert!(missing.is_empty(), "no row in the dependency table for {missing:?}");
 }
 
-/// Invariants of `docs/architecture.md` about failover and fencing, which are not implemented yet.
-const RULES_TO_COME: &[u32] = &[4, 5];
-
 #[test]
 fn every_rule_that_never_breaks_has_its_named_test() {
     let e2e = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e");
     let files: Vec<_> = sources(&root()).into_iter().chain(sources(&e2e)).collect();
     let text: String = files.iter().map(|path| fs::read_to_string(path).expect("a readable source file")).collect();
     let has_test = |rule: &u32| text.contains(&format!("fn rule_{rule:02}_"));
-    let without: Vec<_> = (1..=16).filter(|rule| !RULES_TO_COME.contains(rule) && !has_test(rule)).collect();
+    let without: Vec<_> = (1..=16).filter(|rule| !has_test(rule)).collect();
     assert!(without.is_empty(), "no test is named after rule {without:?}");
 }
 

@@ -203,9 +203,9 @@ impl Shell {
                 Call::DryRun { namespace, object } => Answer::DryRun(cluster.dry_run(&namespace, &object).await),
                 Call::Compare { namespace, object } => Answer::Compared(cluster.compare(&namespace, &object).await),
                 Call::Adopt { namespace, object } => Answer::Applied(cluster.adopt(&namespace, &object).await),
-                Call::Delete { namespace, object, uid } => {
+                Call::Delete { namespace, object, uid, propagation } => {
                     info!(%object, %uid, "deleting an object");
-                    Answer::Deleted(cluster.delete(&namespace, &object, &uid).await)
+                    Answer::Deleted(cluster.delete(&namespace, &object, &uid, propagation).await)
                 }
                 Call::Patch { namespace, object, uid, edit } => {
                     Answer::Got(cluster.patch(&namespace, &object, &uid, &edit).await)

@@ -58,6 +58,14 @@ pub fn is_temporary(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Refused>().is_none_or(|refused| refused.code == 429 || refused.code >= 500)
 }
 
+/// The answer to a request for an object; `None` if the object does not exist.
+pub fn if_found(answer: anyhow::Result<Value>) -> anyhow::Result<Option<Value>> {
+    match answer {
+        Err(error) if error.downcast_ref::<Refused>().is_some_and(|refused| refused.code == 404) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
 /// The Application that a command is about.
 #[derive(clap::Args)]
 pub struct Subject {

@@ -24,6 +24,7 @@ use super::render::{ignored, render, unversioned};
 
 mod binding;
 mod clusters;
+mod failover;
 mod manifest;
 mod modes;
 mod objects;
@@ -37,6 +38,7 @@ mod tests;
 pub use self::{
     binding::{Asked, admit_binding},
     clusters::{named_clusters, unknown_cluster},
+    failover::admit_fleet_policy,
     profiles::admit_profile,
 };
 
@@ -60,6 +62,7 @@ pub fn admit(application: &Value, old: Option<&Value>, grants: &[Grant]) -> Vec<
         // The meaning of a policy that cannot be read is unknown.
         if !all.iter().any(|fault| fault.path.starts_with("spec.policies")) {
             modes::check_change(&old, &new, &mut all);
+            all.extend(failover::check_change(&old, &new));
         }
     }
     ordered(all)

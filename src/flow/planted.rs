@@ -10,6 +10,10 @@ pub enum Bug {
     HealthIgnored,
     /// Removals are never too many for a confirmation.
     MassRemovalAllowed,
+    /// A fenced copy counts as stopped when its cluster is silent.
+    SilenceFences,
+    /// A fenced copy counts as stopped when its removal is ordered.
+    OrderFences,
 }
 
 thread_local! {

@@ -12,11 +12,13 @@ use serde_json::{Value, json};
 
 use self::service::Service;
 use crate::{
+    failover::{command, fence},
     kinds::oam,
     model::{
         Application, Conditions, FieldError, Now, ObjectName, Placement, Report, Uid,
         cluster::{AWAITING_CONFIRMATION, FAILED_OVER, Outage},
         condition::{Condition, Truth},
+        failover::FailoverPolicy,
         placement::{Claim, Hold, Row, Share, StandIn, Staying, Victim, by_reason},
         report::{ObjectReport, ObjectState, WAITS_FOR_REPLACEMENT},
         revision::Revision,
@@ -42,10 +44,14 @@ pub const PARTLY_PLACED: &str = "PartlyPlaced";
 pub const PARTLY_UPDATED: &str = "PartlyUpdated";
 /// Reason of the condition, and of the event, if something stays until its replacement is healthy.
 pub const WAITING_FOR_REPLACEMENT: &str = WAITS_FOR_REPLACEMENT;
+/// Reason of the condition, and of the event, that say what `mode: Observe` would have done.
+pub const WOULD_FAIL_OVER: &str = "WouldFailOver";
+/// Reason of the conditions, and of the event, if a fenced component waits until its old copy has stopped.
+pub const WAITING_FOR_FENCE: &str = "WaitingForFence";
 /// Objects that a status names because their removal takes time.
 const LINGERING_MAX: usize = 5;
 /// Terms spelled out in a sum.
-const TERMS_MAX: usize = 20;
+pub(crate) const TERMS_MAX: usize = 20;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
@@ -68,6 +74,8 @@ pub struct Facts<'a> {
     pub class: Option<&'a str>,
     /// Names of clusters whose removals wait for a user's confirmation.
     pub held: &'a BTreeSet<String>,
+    /// `spec.failover` of the FleetPolicy.
+    pub failover_defaults: &'a FailoverPolicy,
 }
 
 impl Facts<'_> {
@@ -171,6 +179,10 @@ impl<'a> Progress<'a> {
         (!sentences.is_empty()).then(|| sentences.join("; "))
     }
 
+    fn fence(&self) -> Option<String> {
+        fence::waiting(self.facts.placement?, self.facts.clusters)
+    }
+
     /// The reason for what is not placed.
     fn why_unplaced(&self) -> &'static str {
         let Some(placement) = self.facts.placement else { return UNPLACED };
@@ -187,6 +199,7 @@ impl<'a> Progress<'a> {
             () if self.facts.placement.is_none() => "starting",
             () if self.broken || self.unknown > 0 => "unhealthy",
             () if self.unplaced().is_some() || self.behind > 0 || self.healthy < self.services => "runningWorkflow",
+            () if self.fence().is_some() => "runningWorkflow",
             () => "running",
         }
     }
@@ -202,6 +215,9 @@ impl<'a> Progress<'a> {
         }
         if let Some(unplaced) = self.unplaced() {
             return (Truth::False, self.why_unplaced(), unplaced);
+        }
+        if let Some(words) = self.fence() {
+            return (Truth::False, WAITING_FOR_FENCE, words);
         }
         match self.facts.placement {
             None => (Truth::False, "Starting", "waiting for the first placement decision".into()),
@@ -305,6 +321,9 @@ impl<'a> Progress<'a> {
         if self.deleting() {
             return (Truth::True, "Deleting", self.waiting());
         }
+        if let Some(words) = self.fence() {
+            return (Truth::True, WAITING_FOR_FENCE, words);
+        }
         // Removals that wait for a stalled service get no further either.
         let removing = self.removing.len() > if self.stalled.is_some() { self.delayed.len() } else { 0 };
         match () {
@@ -387,9 +406,14 @@ fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Condition
     }
     let standing_in = |placement| standing_in(placement, |cluster| facts.is_heard(cluster));
     let standing_in = facts.placement.map(standing_in).unwrap_or_default();
+    let observed = facts.placement.map(|placement| placement.failover.observed.join("; ")).unwrap_or_default();
     if !standing_in.is_empty() {
-        let words: Vec<String> = standing_in.iter().take(TERMS_MAX).cloned().collect();
+        let kept = facts.placement.filter(|placement| placement.failover.needs_failback);
+        let advice = kept.map(|placement| format!("to return: {}", command("failback", &placement.application)));
+        let words: Vec<String> = standing_in.iter().take(TERMS_MAX).cloned().chain(advice).collect();
         set(FAILED_OVER, (Truth::True, "ClusterLost", words.join("; ")));
+    } else if !observed.is_empty() {
+        set(FAILED_OVER, (Truth::False, WOULD_FAIL_OVER, observed.clone()));
     }
     let preempted = facts.placement.filter(|placement| !placement.preempted.is_empty());
     if let Some(placement) = preempted {
@@ -407,7 +431,7 @@ fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Condition
         "PriorityClassMissing" => facts.class.is_some(),
         AWAITING_CONFIRMATION => !facts.held.is_empty(),
         "Preempting" => making_room.is_some(),
-        FAILED_OVER => !standing_in.is_empty(),
+        FAILED_OVER => !standing_in.is_empty() || !observed.is_empty(),
         "Preempted" => preempted.is_some(),
         _ => true,
     });
@@ -433,16 +457,25 @@ pub fn staying(placement: &Placement) -> BTreeSet<String> {
 /// `3 replicas of web run in ap, us in place of eu`: what runs elsewhere because a cluster is lost, or was lost a
 /// short time ago.
 pub fn standing_in(placement: &Placement, is_heard: impl Fn(&Uid) -> bool) -> BTreeSet<String> {
-    let mut known: BTreeMap<(&Uid, &str), (u32, Vec<&str>)> = BTreeMap::new();
     let serving = placement.stand_ins.iter().filter(|stand_in| is_heard(&stand_in.cluster));
-    for StandIn { lost, cluster, component, replicas } in serving {
+    in_place_of(serving, ["runs", "run"], |cluster| name_of(placement, cluster))
+}
+
+/// One sentence for each lost cluster and component, with the verb for one replica or the one for several.
+pub(crate) fn in_place_of<'a>(
+    stand_ins: impl Iterator<Item = &'a StandIn>,
+    [one, several]: [&str; 2],
+    name: impl Fn(&'a Uid) -> &'a str,
+) -> BTreeSet<String> {
+    let mut known: BTreeMap<(&Uid, &str), (u32, Vec<&str>)> = BTreeMap::new();
+    for StandIn { lost, cluster, component, replicas } in stand_ins {
         let (sum, clusters) = known.entry((lost, component)).or_default();
         *sum = sum.saturating_add(*replicas);
-        clusters.push(name_of(placement, cluster));
+        clusters.push(name(cluster));
     }
-    let words = |((lost, component), (replicas, clusters)): ((&Uid, &str), (u32, Vec<&str>))| {
-        let verb = if replicas == 1 { "runs" } else { "run" };
-        let (from, to) = (name_of(placement, lost), first_of(&clusters));
+    let words = |((lost, component), (replicas, clusters)): ((&'a Uid, &str), (u32, Vec<&str>))| {
+        let verb = if replicas == 1 { one } else { several };
+        let (from, to) = (name(lost), first_of(&clusters));
         format!("{} {verb} in {to} in place of {from}", replicas_of(replicas, component))
     };
     known.into_iter().map(words).collect()
@@ -519,6 +552,9 @@ fn placement_json(facts: &Facts<'_>, placement: &Placement) -> Value {
     if !placement.stand_ins.is_empty() {
         told["standIns"] = stand_ins(placement).into();
     }
+    if !placement.failover.answers.is_empty() {
+        told["answers"] = json!(placement.failover.answers);
+    }
     if !placement.claims.is_empty() {
         told["claims"] = claims(placement).into();
     }
@@ -591,10 +627,10 @@ fn stand_ins(placement: &Placement) -> Vec<Value> {
     placement.stand_ins.iter().take(LISTED_MAX).map(line).collect()
 }
 
-/// Both clusters of a hold have a row.
-fn name_of<'p>(placement: &'p Placement, cluster: &'p Uid) -> &'p str {
+/// The name of a cluster that has a row or a fence.
+pub fn name_of<'p>(placement: &'p Placement, cluster: &'p Uid) -> &'p str {
     let row = placement.rows.iter().find(|row| row.cluster == *cluster);
-    row.map_or(cluster.0.as_str(), |row| row.cluster_name.as_str())
+    row.map(|row| &row.cluster_name).or(placement.failover.names.get(cluster)).unwrap_or(&cluster.0)
 }
 
 /// `30 = 12 + 10 + 8`, or `80 wanted: 43 = 12 + 15 + 16, 37 wait`; several components are told apart by name, `api 2 = 2; web 9
@@ -680,7 +716,7 @@ fn join(faults: &[FieldError]) -> String {
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-fn first_of(names: &[&str]) -> String {
+pub(crate) fn first_of(names: &[&str]) -> String {
     match names.len() {
         0..=5 => names.join(", "),
         more => format!("{} and {} more", names[..5].join(", "), more - 5),

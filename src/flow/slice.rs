@@ -24,7 +24,7 @@ use crate::model::{
     report::ObjectState,
     revision::{RenderedComponent, Revision},
     run::Run,
-    work::{Manifest, ORPHAN, PLACEMENT_AUTHOR, RUNS_FEATURE, Removal, RemovalReason, holds_data},
+    work::{FENCED_FEATURE, Manifest, ORPHAN, PLACEMENT_AUTHOR, RUNS_FEATURE, Removal, RemovalReason, holds_data},
 };
 
 /// Inputs of the next placement, besides the solution.
@@ -121,7 +121,8 @@ impl<'a> Change<'a> {
 /// keep their generation, so no agent gets an update.
 pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
     let decision = change.previous.decision + 1;
-    let Solution { mut shares, refusals, unplaced, missing, unselected, holds, kept, stand_ins, .. } = solution;
+    let Solution { mut shares, refusals, unplaced, missing, unselected, holds, kept, stand_ins, failover, .. } =
+        solution;
     let (nothing, none) = (BTreeMap::new(), BTreeMap::new());
     let allowed = still_there(change.allowed, &shares);
     // A cluster that runs nothing has no revision to keep.
@@ -138,6 +139,8 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
         revision: change.revision.0,
         shares: &shares,
         holds: &holds,
+        stand_ins: &stand_ins,
+        off: &failover.off,
         removals: &removals,
         system_uid: change.system_uid,
         others: change.others,
@@ -146,13 +149,17 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
     for old in change.previous.rows.iter().filter(|old| kept.contains(&old.cluster)) {
         runs.insert(old.cluster.clone(), runs::known(old, change.reports.get(&old.cluster).map(Arc::as_ref)));
     }
+    let is_fenced =
+        |components: &BTreeMap<String, Share>| failover.fences.keys().any(|name| components.contains_key(name));
     let mut rows = Vec::new();
     for old in &change.previous.rows {
         let components = shares.remove(&old.cluster).unwrap_or_default();
         if !change.dropped.contains(&old.cluster) {
             let removals = removals.remove(&old.cluster).unwrap_or_default().into_iter();
-            let (withheld, removals) = removals.partition(|removal| change.withholds(&old.cluster, removal));
+            let (withheld, removals): (_, Vec<_>) =
+                removals.partition(|removal| change.withholds(&old.cluster, removal));
             let part = Part {
+                fenced: is_fenced(&components) || !removals.is_empty() && (old.fenced || is_fenced(&old.components)),
                 components,
                 staying: staying.remove(&old.cluster).unwrap_or_default(),
                 removals,
@@ -164,7 +171,8 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
     }
     for (cluster, components) in shares {
         let runs = runs.remove(&cluster).unwrap_or_default();
-        rows.extend(next_row(change, None, &cluster, Part { components, runs, ..Part::default() }, decision));
+        let part = Part { fenced: is_fenced(&components), components, runs, ..Part::default() };
+        rows.extend(next_row(change, None, &cluster, part, decision));
     }
     rows.sort_by(|one, other| (&one.cluster_name, &one.cluster).cmp(&(&other.cluster_name, &other.cluster)));
     Placement {
@@ -179,6 +187,7 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
         unselected,
         holds,
         stand_ins,
+        failover,
         rebalanced: change.previous.rebalanced.clone(),
         claims: Vec::new(),
         preempted: BTreeMap::new(),
@@ -205,11 +214,12 @@ struct Part {
     removals: Vec<Removal>,
     withheld: Vec<Removal>,
     runs: Vec<Run>,
+    fenced: bool,
 }
 
 /// `None` once nothing runs, the agent has confirmed that, and no removal is withheld.
 fn next_row(change: &Change<'_>, old: Option<&Row>, cluster: &Uid, part: Part, decision: u64) -> Option<Row> {
-    let Part { components, staying, removals, withheld, runs } = part;
+    let Part { components, staying, removals, withheld, runs, fenced } = part;
     let only_removes = components.is_empty() && staying.is_empty();
     // If only data is left, no removal tells the agent that the Application has left.
     let is_told = |old: &Row| {
@@ -238,6 +248,7 @@ fn next_row(change: &Change<'_>, old: Option<&Row>, cluster: &Uid, part: Part, d
         withheld,
         trace: change.trace(cluster).to_owned(),
         runs,
+        fenced,
     };
     match old {
         Some(old) if same_content(old, &row) => {
@@ -254,6 +265,7 @@ fn same_content(one: &Row, other: &Row) -> bool {
     };
     let elsewhere = |row: &Row| -> Vec<Run> { row.runs.iter().filter(|run| run.is_elsewhere()).cloned().collect() };
     one.revision == other.revision
+        && one.fenced == other.fenced
         && one.staying == other.staying
         && one.removals == other.removals
         && replicas(one) == replicas(other)
@@ -481,7 +493,8 @@ pub fn work<'r>(
         reason => reason,
     };
     let removals = row.removals.iter().map(|removal| Removal { reason: reason(removal), ..removal.clone() });
-    let features = [(orphans, ORPHAN), (row.runs.iter().any(Run::is_elsewhere), RUNS_FEATURE)];
+    let features =
+        [(orphans, ORPHAN), (row.runs.iter().any(Run::is_elsewhere), RUNS_FEATURE), (row.fenced, FENCED_FEATURE)];
     Ok(Arc::new(Work {
         application: revision.application.clone(),
         application_uid: revision.application_uid.clone(),

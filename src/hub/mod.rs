@@ -187,6 +187,10 @@ impl Hub {
             admissions: [
                 (kinds::APPLICATION.gvk.clone(), Admit { faults: flow::admit::admit, warnings: flow::admit::warnings }),
                 (
+                    kinds::FLEET_POLICY.gvk.clone(),
+                    Admit { faults: |policy, _, _| flow::admit::admit_fleet_policy(policy), warnings: |_| Vec::new() },
+                ),
+                (
                     kinds::PLACEMENT_PROFILE.gvk.clone(),
                     Admit { faults: |profile, _, _| flow::admit::admit_profile(profile), warnings: |_| Vec::new() },
                 ),

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{
         Digest, ObjectName, Placement, Uid,
+        failover::FailoverState,
         placement::{AllowedRemovals, Claim, Hold, ROWS_PER_CHUNK, Refusal, Row, StandIn, Why, by_reason},
         run::PastRun,
     },
@@ -88,6 +89,8 @@ struct Head {
     holds: Vec<Hold>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     stand_ins: Vec<StandIn>,
+    #[serde(default, skip_serializing_if = "FailoverState::is_empty")]
+    failover: FailoverState,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     rebalanced: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -155,6 +158,7 @@ pub fn encode(placement: &Placement) -> (Vec<(Key, Bytes)>, (Key, Bytes)) {
         missing: placement.missing.clone(),
         holds: placement.holds.clone(),
         stand_ins: placement.stand_ins.clone(),
+        failover: placement.failover.clone(),
         rebalanced: placement.rebalanced.clone(),
         claims: placement.claims.clone(),
         preempted: placement.preempted.clone(),
@@ -250,6 +254,7 @@ impl Placements {
                 missing: head.missing,
                 holds: head.holds,
                 stand_ins: head.stand_ins,
+                failover: head.failover,
                 rebalanced: head.rebalanced,
                 claims: head.claims,
                 preempted: head.preempted,

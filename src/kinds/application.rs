@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{
-    Backing, Column, ColumnType, Hooks, Kind, NameRule, OWN_PREFIX, Origin, Scope, Status, Verb, age, metadata, name,
-    oam, schema::Schema, strict::Finding, text_at,
+    Backing, Column, ColumnType, Hooks, Kind, NameRule, OWN_PREFIX, Origin, Scope, Status, Verb, age,
+    cluster::sign_requests, metadata, name, oam, schema::Schema, strict::Finding, text_at,
 };
 use crate::model::{
     Digest, FieldError, GroupVersionKind,
     cluster::AWAITING_CONFIRMATION,
+    failover::FailoverRequest,
     object::{FieldErrorKind::Invalid, Metadata},
 };
 
@@ -187,6 +188,7 @@ fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) -> Vec<Finding
     oam::drop_tracker_finalizer(new);
     let ended = end_confirmation(new);
     sign(new, old, origin);
+    sign_requests(new, old, origin, &FailoverRequest::ALL.map(FailoverRequest::annotations));
     ended.into_iter().collect()
 }
 

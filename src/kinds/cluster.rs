@@ -32,6 +32,7 @@ pub const CONFIRM_ANNOTATION: &str = "hanse.dev/confirm-removals";
 pub const CONFIRM_AUTHOR_ANNOTATION: &str = "hanse.dev/confirm-author";
 
 /// On a Cluster that is silent: a user says that it is lost, and others are to stand in for it at once.
+/// With the value of `flow::failover::off_statement`, the user also says that it is off.
 pub const FAILOVER_ANNOTATION: &str = "hanse.dev/failover";
 /// Who said so; written by the hub alone.
 pub const FAILOVER_AUTHOR_ANNOTATION: &str = "hanse.dev/failover-author";
@@ -91,15 +92,20 @@ fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) {
         [DRAIN_AUTHOR_ANNOTATION, DRAIN_TRACE_ANNOTATION],
     );
     sign(new, old, origin, evicting_taints, [TAINT_AUTHOR_ANNOTATION, TAINT_TRACE_ANNOTATION]);
-    let Some(annotations) = new.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else { return };
-    let old = old.map(|old| &old["metadata"]["annotations"]);
-    let before = |key: &str| old.and_then(|old| old.get(key)).cloned();
     let words = [
         (FORGET_ANNOTATION, FORGET_AUTHOR_ANNOTATION),
         (CONFIRM_ANNOTATION, CONFIRM_AUTHOR_ANNOTATION),
         (FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION),
     ];
-    for (word, author) in words {
+    sign_requests(new, old, origin, &words);
+}
+
+/// Notes the user who set the first annotation of each pair in the second one, whatever the client sent there.
+pub(crate) fn sign_requests(new: &mut Value, old: Option<&Value>, origin: &Origin, words: &[(&str, &str)]) {
+    let Some(annotations) = new.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else { return };
+    let old = old.map(|old| &old["metadata"]["annotations"]);
+    let before = |key: &str| old.and_then(|old| old.get(key)).cloned();
+    for &(word, author) in words {
         let noted = match annotations.get(word) {
             None => None,
             same if same == before(word).as_ref() => before(author),

@@ -11,6 +11,7 @@ use hanse_model as model;
 pub mod application;
 pub mod cluster;
 mod core;
+mod fleet;
 mod grant;
 pub mod metadata;
 pub mod oam;
@@ -42,6 +43,7 @@ pub static APPLICATION_REVISION: LazyLock<Kind> = LazyLock::new(application::app
 pub static CLUSTER: LazyLock<Kind> = LazyLock::new(cluster::cluster);
 pub static CLUSTER_GRANT: LazyLock<Kind> = LazyLock::new(grant::cluster_grant);
 pub static WORK: LazyLock<Kind> = LazyLock::new(cluster::work);
+pub static FLEET_POLICY: LazyLock<Kind> = LazyLock::new(fleet::fleet_policy);
 pub static JOIN_TOKEN: LazyLock<Kind> = LazyLock::new(token::join_token);
 pub static PLACEMENT_PROFILE: LazyLock<Kind> = LazyLock::new(profile::placement_profile);
 pub static PRIORITY_CLASS: LazyLock<Kind> = LazyLock::new(priority::priority_class);
@@ -65,7 +67,7 @@ pub fn is_system_namespace(namespace: &str) -> bool {
 }
 
 /// Every kind the hub serves, in order of group, then plural.
-pub fn all() -> [&'static Kind; 17] {
+pub fn all() -> [&'static Kind; 18] {
     [
         &EVENT,
         &NAMESPACE,
@@ -77,6 +79,7 @@ pub fn all() -> [&'static Kind; 17] {
         &CLUSTER_GRANT,
         &CLUSTER,
         &DRILL_REVIEW,
+        &FLEET_POLICY,
         &JOIN_TOKEN,
         &PLACEMENT_PROFILE,
         &PLACEMENT_REVIEW,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{binding::OWN_SCHEDULER, object::Metadata, selector::LabelSelector, time::parse_duration};
+use super::{binding::OWN_SCHEDULER, object::Metadata, selector::LabelSelector};
 
 /// A typed view; read from stored JSON that has passed admission, never written back.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -61,40 +61,6 @@ pub struct Policy {
     pub type_: String,
     #[serde(skip_serializing_if = "Value::is_null")]
     pub properties: Value,
-}
-
-/// The policy `failover`: whether and when replicas of a lost cluster run elsewhere.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct FailoverPolicy {
-    pub mode: FailoverMode,
-    /// As [`parse_duration`] reads it.
-    after: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
-pub enum FailoverMode {
-    #[default]
-    Automatic,
-    /// They wait for their cluster.
-    Never,
-}
-
-impl FailoverPolicy {
-    pub const TYPE: &str = "failover";
-
-    /// The one of an Application; the default if it has none.
-    pub fn of(policies: &[Policy]) -> Self {
-        let policy = policies.iter().find(|policy| policy.type_ == Self::TYPE);
-        policy.and_then(|policy| serde_json::from_value(policy.properties.clone()).ok()).unwrap_or_default()
-    }
-
-    /// How long a cluster has to be lost before anything of the Application runs elsewhere, in milliseconds. `None`: the
-    /// times of the fleet.
-    pub fn after_ms(&self) -> Option<u64> {
-        let after = parse_duration(self.after.as_ref()?).ok()?;
-        Some(after.as_millis() as u64)
-    }
 }
 
 /// Properties of a `topology` policy (KubeVela): a hard constraint on target clusters.

@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod condition;
 pub mod demand;
 pub mod digest;
+pub mod failover;
 pub mod grant;
 pub mod incident;
 pub mod node;

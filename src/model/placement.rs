@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::{
     Demand, Timestamp,
+    failover::FailoverState,
     object::{ObjectName, Uid},
     run::{PastRun, Run},
     work::Removal,
@@ -42,6 +43,8 @@ pub struct Placement {
     /// What runs in place of replicas in lost clusters; in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stand_ins: Vec<StandIn>,
+    #[serde(default, skip_serializing_if = "FailoverState::is_empty")]
+    pub failover: FailoverState,
     /// The request to rebalance ([`crate::kinds::application::REBALANCE_ANNOTATION`]) that was carried out last.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rebalanced: String,
@@ -223,6 +226,9 @@ pub struct Row {
     /// its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<Run>,
+    /// A fenced component runs here, or is being removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fenced: bool,
 }
 
 /// What one component gets in one cluster.
@@ -339,6 +345,8 @@ pub enum Why {
     KeepsRevision { revision: String, detail: String },
     #[error("was lost, and gets new replicas again once it has been healthy for some time")]
     Returned,
+    #[error("starts there later: {detail}")]
+    Delayed { detail: String },
 }
 
 /// Where it runs instead, for the sentence that goes on with the reason.
@@ -384,6 +392,7 @@ impl Why {
             Self::Preempted { .. } => "Preempted",
             Self::KeepsRevision { .. } => "KeepsRevision",
             Self::Returned => "Returned",
+            Self::Delayed { .. } => "Delayed",
         }
     }
 }

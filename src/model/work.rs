@@ -39,6 +39,10 @@ pub struct Work {
 /// Feature of a work with runs of other clusters: an agent that ignored them would begin them again.
 pub const RUNS_FEATURE: &str = "runs";
 
+/// Feature of a work with a fenced component (rule 5). The agent confirms a removal only when the pods of the object are gone,
+/// and applies the work only while the hub confirms that it is current.
+pub const FENCED_FEATURE: &str = "fenced";
+
 /// Blob + patches = the object, whose digest must be `result`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -127,6 +131,11 @@ impl Work {
     /// Whether its removals leave the objects where they are.
     pub fn orphans(&self) -> bool {
         self.features.iter().any(|feature| feature == ORPHAN)
+    }
+
+    /// Whether it has the [`FENCED_FEATURE`].
+    pub fn is_fenced(&self) -> bool {
+        self.features.iter().any(|feature| feature == FENCED_FEATURE)
     }
 
     /// Nothing left to run: once its removals are confirmed it is finished.

@@ -7,6 +7,8 @@
 
 #[cfg(test)]
 mod check;
+#[cfg(test)]
+mod fencing;
 pub mod member;
 #[cfg(test)]
 mod mistakes;

@@ -46,9 +46,14 @@ pub trait Cluster: Send + Sync + 'static {
     /// As the agent itself; `None` where there is no such object.
     async fn get(&self, object: &ObjectRef) -> Result<Option<Value>, Rejection>;
 
-    /// Deletes as the executor of `namespace`, only while the object has this uid. A Job goes after its pods, other objects
-    /// before what they own.
-    async fn delete(&self, namespace: &str, object: &ObjectRef, uid: &Uid) -> Result<Deletion, Rejection>;
+    /// Deletes as the executor of `namespace`, only while the object has this uid.
+    async fn delete(
+        &self,
+        namespace: &str,
+        object: &ObjectRef,
+        uid: &Uid,
+        propagation: Propagation,
+    ) -> Result<Deletion, Rejection>;
 
     /// Changes an object as the executor of `namespace`, only while it has this uid. Answers with the object, or `None` where
     /// there is none with this uid.
@@ -85,6 +90,15 @@ pub enum Edit {
     /// Fields that are laid over those of the manifest, by server-side apply with [`OVERLAY_MANAGER`]. What a later overlay
     /// does not list is as the manifest says.
     Overlay(Value),
+}
+
+/// When a deleted object goes, as `propagationPolicy` of Kubernetes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+pub enum Propagation {
+    /// Before the objects that it owns.
+    Background,
+    /// After them: when it is gone, its pods have ended.
+    Foreground,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

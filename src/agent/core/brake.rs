@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     flow::brake::{WINDOW_MS, is_mass_removal, is_unnamed},
-    model::{Uid, Work},
+    model::{Uid, Work, work::FAILBACK_AUTHOR},
 };
 
 /// When unnamed removals last ran, by Application.
@@ -35,6 +35,31 @@ impl Brake {
         let within = |at: &i64| now_ms as i64 - *at <= WINDOW_MS as i64;
         let ran = self.ran_at_ms.iter().filter(|(_, at)| within(at)).map(|(application, _)| application);
         is_mass_removal(waiting.iter().copied().chain(ran).collect::<BTreeSet<_>>().len(), works)
+    }
+}
+
+/// Stand-ins need no confirmation to end. Instead, as many works lose theirs in this time as rule 14 allows at once.
+const FAILBACK_MS: u64 = 60_000;
+
+/// When works began to remove their stand-ins, by Application.
+#[derive(Debug, Clone, Default)]
+pub struct FailbackPace {
+    began_ms: BTreeMap<Uid, u64>,
+}
+
+impl FailbackPace {
+    /// Lets the removals of a work run, or says when to ask again. `works` counts all works of the cluster.
+    pub fn admit(&mut self, work: &Work, works: usize, now_ms: u64) -> Result<(), u64> {
+        // A fenced component is down until its removal is done.
+        if work.is_fenced() || work.removals.iter().any(|removal| removal.author != FAILBACK_AUTHOR) {
+            return Ok(());
+        }
+        self.began_ms.retain(|_, at_ms| now_ms < *at_ms + FAILBACK_MS);
+        if !self.began_ms.contains_key(&work.application_uid) && is_mass_removal(self.began_ms.len() + 1, works) {
+            return Err(self.began_ms.values().min().unwrap_or(&now_ms) + FAILBACK_MS);
+        }
+        self.began_ms.entry(work.application_uid.clone()).or_insert(now_ms);
+        Ok(())
     }
 }
 

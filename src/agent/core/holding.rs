@@ -262,6 +262,13 @@ impl Holding {
         }
     }
 
+    /// The removal of an object is looked at again at this time.
+    pub fn postpone_removal(&mut self, object: &ObjectRef, at_ms: u64) {
+        if let Some(place) = self.objects.get(object).and_then(|object| object.removal) {
+            self.agenda.wait(at_ms, place);
+        }
+    }
+
     /// What the member refused, or left unanswered, is tried again at once.
     pub fn end_pauses(&mut self) {
         self.objects.values_mut().for_each(|object| object.retry.clear());

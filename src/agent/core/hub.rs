@@ -123,9 +123,27 @@ impl Core {
             ToAgent::Blob { digest, offset, total, bytes } => self.blob(now, digest, offset, total, &bytes, effects),
             ToAgent::Release { application, generation } => self.release(&application, generation, effects),
             // Written with the next epoch: the hub needs it only when a stream begins.
-            ToAgent::Resume(token) => self.session.resume = Some(token),
+            ToAgent::Resume(token) => {
+                self.session.resume = Some(token);
+                self.caught_up();
+            }
             ToAgent::BeatAck => {}
         }
+    }
+
+    /// The first resume token of a stream follows all works that have changed: fenced works may be applied from now on.
+    fn caught_up(&mut self) {
+        let Link::Open(standing) = &mut self.link else { return };
+        if !standing.foreign && !std::mem::replace(&mut standing.is_current, true) {
+            let fenced = self.works.iter().filter(|(_, holding)| holding.work.is_fenced());
+            let fenced: Vec<Uid> = fenced.map(|(application, _)| application.clone()).collect();
+            fenced.iter().for_each(|application| self.get_ready(application));
+        }
+    }
+
+    /// Whether the work that the ledger holds is the newest one that the hub has.
+    pub(super) fn is_current(&self, application: &Uid) -> bool {
+        matches!(&self.link, Link::Open(standing) if standing.is_current) && !self.offers.contains_key(application)
     }
 
     fn welcomed(&mut self, now: Now, welcome: Welcome, effects: &mut Vec<Effect>) {
@@ -147,6 +165,7 @@ impl Core {
         self.link = Link::Open(Box::new(Standing {
             welcome,
             foreign,
+            is_current: false,
             beat_at_ms,
             heard_at_ms: now.monotonic_ms,
             since_ms: now.monotonic_ms,

@@ -7,12 +7,15 @@ use serde_json::Value;
 use super::{
     Answer, Call, Core, Effect, Link, Wrote, brake,
     holding::{Holding, Step},
+    order::may_run_pods,
     tracked::TrackedObject,
 };
 use crate::{
     agent::{
         capacity::scalers::{Target, is_target},
-        cluster::{Capacity, Deletion, Edit, Live, NamespaceFacts, OWNER_LABEL, PAUSED_UNTIL, RUN, Rejection},
+        cluster::{
+            Capacity, Deletion, Edit, Live, NamespaceFacts, OWNER_LABEL, PAUSED_UNTIL, Propagation, RUN, Rejection,
+        },
         ledger::{Made, Write},
     },
     flow::{
@@ -134,8 +137,11 @@ impl Core {
             let pods = |object: &ObjectRef| self.capacity.pods_of(object);
             let next = holding.next(now, is_synced, pods, may_remove, &mut self.jitter);
             let Some((object, step)) = next else { return Turn::Ended };
+            // Rule 5: the component may have started in another cluster while the hub was not heard.
+            let is_fenced_off =
+                matches!(step, Step::Apply(_)) && holding.work.is_fenced() && !self.is_current(application);
             if step != Step::Look {
-                if !self.has_namespace(now, application, namespace, effects) {
+                if is_fenced_off || !self.has_namespace(now, application, namespace, effects) {
                     self.with_holding(application, |holding| holding.park(&object));
                     continue;
                 }
@@ -254,9 +260,13 @@ impl Core {
     fn delete(&mut self, application: &Uid, object: ObjectRef, uid: Uid, effects: &mut Vec<Effect>) {
         let Some(holding) = self.works.get(application) else { return };
         let namespace = holding.work.application.namespace.clone();
+        // Neither a Job that is made anew nor the next copy of a fenced component may run beside the old pods.
+        let is_job = object.gvk.group == "batch" && object.gvk.kind == "Job";
+        let awaits_pods = is_job || holding.work.is_fenced() && may_run_pods(&object.gvk);
+        let propagation = if awaits_pods { Propagation::Foreground } else { Propagation::Background };
         self.set_busy(application, &object);
         let doing = Doing::Delete { application: application.clone(), object: object.clone() };
-        self.call(doing, Call::Delete { namespace, object, uid }, effects);
+        self.call(doing, Call::Delete { namespace, object, uid, propagation }, effects);
     }
 
     /// Whether a removal may begin: not where another Application lists the object, or too much that nobody named would go
@@ -267,6 +277,10 @@ impl Core {
             return false;
         }
         let Some(holding) = self.works.get(application) else { return false };
+        if let Err(at_ms) = self.failback.admit(&holding.work, self.works.len(), now.monotonic_ms) {
+            self.with_holding(application, |holding| holding.postpone_removal(object, at_ms));
+            return false;
+        }
         if brake::removes_unnamed(&holding.work) {
             if self.is_braked(now, application) {
                 if let Some(holding) = self.works.get_mut(application) {

@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::{
     agent::{
         capacity,
-        cluster::{Capacity, Deletion, Edit, Live, NamespaceFacts, Rejection},
+        cluster::{Capacity, Deletion, Edit, Live, NamespaceFacts, Propagation, Rejection},
         ledger::{Broken, Entry, Loaded, Session, Write},
     },
     flow,
@@ -51,7 +51,7 @@ pub mod tracked;
 mod transfer;
 mod uptime;
 
-use brake::Brake;
+use brake::{Brake, FailbackPace};
 use holding::Holding;
 use intake::{Blobs, Offer};
 use names::Names;
@@ -138,6 +138,7 @@ pub enum Call {
         namespace: String,
         object: ObjectRef,
         uid: Uid,
+        propagation: Propagation,
     },
     /// Answered as `Get`.
     Patch {
@@ -245,6 +246,7 @@ pub struct Core {
     budget: Budget,
     budget_at_ms: Option<u64>,
     brake: Brake,
+    failback: FailbackPace,
     jitter: Jitter,
 }
 
@@ -268,6 +270,8 @@ struct Standing {
     welcome: Welcome,
     /// The hub is of another incarnation than what the ledger holds.
     foreign: bool,
+    /// The hub has offered all works that changed before this stream began.
+    is_current: bool,
     beat_at_ms: u64,
     heard_at_ms: u64,
     since_ms: u64,
@@ -335,6 +339,7 @@ impl Core {
             .map(|(application, at)| (application.clone(), now.wall.millis().saturating_sub(at.millis()).max(0)));
         let mut core = Self {
             brake: Brake::new(ages, now.monotonic_ms),
+            failback: FailbackPace::default(),
             jitter: Jitter(config.seed),
             budget: Budget::new(config.writes_per_second, config.writes_burst, now.monotonic_ms),
             capacity: capacity::Index::new(config.node_labels.clone()),

@@ -28,7 +28,7 @@ use super::process::{Process, Usage};
 use crate::{
     agent::{
         self,
-        cluster::{Capacity, Cluster, Deletion, Edit, Live, NamespaceFacts, Rejection},
+        cluster::{Capacity, Cluster, Deletion, Edit, Live, NamespaceFacts, Propagation, Rejection},
         heartbeats,
         identity::Memory,
         join, ledger, link,
@@ -299,9 +299,15 @@ impl Cluster for Watched {
         self.cluster.get(object).await
     }
 
-    async fn delete(&self, namespace: &str, object: &ObjectRef, uid: &Uid) -> Result<Deletion, Rejection> {
+    async fn delete(
+        &self,
+        namespace: &str,
+        object: &ObjectRef,
+        uid: &Uid,
+        propagation: Propagation,
+    ) -> Result<Deletion, Rejection> {
         self.writes.fetch_add(1, Ordering::Relaxed);
-        self.cluster.delete(namespace, object, uid).await
+        self.cluster.delete(namespace, object, uid, propagation).await
     }
 
     async fn patch(

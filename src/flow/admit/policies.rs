@@ -7,9 +7,9 @@ use serde_json::Value;
 use crate::{
     model::{
         Application, FieldError, Policy,
-        application::FailoverPolicy,
+        failover::FailoverPolicy,
         object::FieldErrorKind::{Duplicate, Forbidden, Invalid, NotFound, NotSupported, Required},
-        parse_duration, selector,
+        selector,
     },
     render::{
         known,
@@ -17,11 +17,9 @@ use crate::{
     },
 };
 
-use super::{placement, shortened};
+use super::{failover, placement, shortened};
 
 const KNOWN: [&str; 3] = [FailoverPolicy::TYPE, "placement", "topology"];
-/// No cluster counts as lost earlier.
-const LOST_SECONDS: u64 = 30;
 
 /// Policies of KubeVela that are not supported yet.
 const KUBEVELA: [&str; 11] = [
@@ -61,7 +59,9 @@ pub fn check(application: &Application, found: &mut Vec<FieldError>) {
                 check_components(&components, index, policy, &mut placed, &faults);
             }
             FailoverPolicy::TYPE => {
-                Properties::visit(&policy.properties, &properties, &faults, check_failover);
+                Properties::visit(&policy.properties, &properties, &faults, |properties| {
+                    failover::check(application, properties)
+                });
                 if application.spec.policies[..index].iter().any(|other| other.type_ == FailoverPolicy::TYPE) {
                     let detail = "an Application has one policy of this type";
                     faults.push(FieldError::new(format!("{path}.type"), Duplicate, detail));
@@ -81,19 +81,6 @@ fn unknown(type_: &str, path: &str) -> FieldError {
             FieldError::new(path, NotSupported, known::unsupported("policy type", type_, &KNOWN))
         }
         type_ => FieldError::new(path, NotSupported, known::unknown("policy type", type_, &KNOWN)),
-    }
-}
-
-fn check_failover(failover: &Properties<'_>) {
-    failover.allow_only(&["after", "mode"]);
-    failover.choice("mode", &["Automatic", "Never"]);
-    let after = failover.text("after").map(|after| parse_duration(after).map(|after| after.as_secs()));
-    match after {
-        Some(Err(why)) => failover.fault("after", Invalid, why),
-        Some(Ok(seconds)) if seconds < LOST_SECONDS => {
-            failover.fault("after", Invalid, format!("at least {LOST_SECONDS}s: no cluster counts as lost earlier"));
-        }
-        _ => {}
     }
 }
 

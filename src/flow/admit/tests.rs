@@ -82,7 +82,7 @@ fn faulty_policies_are_refused_where_they_are_wrong() {
         ("topology", json!({"clusters": ["eu"], "namespace": "kube-system"}), "properties.namespace".to_owned()),
         ("topology", json!({"clusterSelector": {}, "clusters": ["eu"]}), "properties.clusterSelector".to_owned()),
         ("placement", json!({}), "properties.mode".to_owned()),
-        ("failover", json!({"mode": "Observe"}), "properties.mode".to_owned()),
+        ("failover", json!({"mode": "Sometimes"}), "properties.mode".to_owned()),
         ("failover", json!({"after": "10s"}), "properties.after".to_owned()),
         ("failover", json!({"after": 60}), "properties.after".to_owned()),
         ("failover", json!({"tolerationSeconds": 300}), "properties.tolerationSeconds".to_owned()),

@@ -170,6 +170,17 @@ impl Policies {
         policy.is_some_and(|index| !self.placements[index].spread_constraints.is_empty())
     }
 
+    /// Whether a component runs in one cluster at most, whatever the fleet is, and moves as a whole.
+    pub fn has_one_copy(&self, component: &str) -> bool {
+        let (policy, spread) = self.spread(component);
+        let is_limited = policy.map(|index| &self.placements[index]).is_some_and(|policy| {
+            let mut constraints = policy.spread_constraints.iter();
+            policy.target.clusters.len() == 1 || constraints.any(|it| it.by == "cluster" && it.max_groups == Some(1))
+        });
+        let names_one = matches!(&self.topologies[..], [only] if only.clusters.len() == 1);
+        spread == Spread::Single || spread == Spread::Duplicated && (is_limited || names_one)
+    }
+
     /// How a component's replicas are distributed: `Divided`, `Duplicated`, or `Single` if one cluster gets them all.
     pub fn mode(&self, component: &str) -> &'static str {
         self.spread(component).1.name()

@@ -8,6 +8,11 @@ pub const SHORT_GRACES: u64 = 3;
 pub const LONG_GRACES: u64 = 30;
 /// Silence after which other Applications make room: 10 min.
 pub const FINAL_GRACES: u64 = 60;
+/// Between two failovers of an Application without a request of a user: 1 h.
+pub const REST_GRACES: u64 = 360;
+/// Pods that are not ready after so many graces (5 min) no longer count as starting: one broken Application must not stop the
+/// failover of all others.
+pub const STARTING_GRACES: u64 = 30;
 /// Between two clusters that fail over without a user's request: 30 min.
 pub const PAUSE_GRACES: u64 = 180;
 /// How long the brake holds after most clusters are heard again: 5 min.

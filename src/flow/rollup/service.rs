@@ -6,15 +6,17 @@ use serde_json::{Value, json};
 
 use super::Facts;
 use crate::{
+    eligibility::policies::Policies,
+    failover::waits,
     model::{
         Component, ObjectRef, Report,
         cluster::Outage,
+        failover::FailoverPolicy,
         object::GroupVersionKind,
         placement::{Row, Share},
         report::{ComponentReport, Health, ObjectReport, ObjectState, is_transient},
         revision::RenderedComponent,
     },
-    schedule::why_waits,
 };
 
 pub struct Service<'a> {
@@ -119,9 +121,16 @@ fn service<'a>(
         // What has no pods is healthy without a word.
         let known = if service.message.is_empty() { "healthy" } else { &service.message };
         let newest = facts.revision.map(|(_, revision)| &*revision.components).unwrap_or_default();
-        let why = why_waits(&facts.application.spec.policies, newest, component);
-        let why = why.filter(|_| outage == Outage::AgentSilent);
+        let policy = FailoverPolicy::of(&facts.application.spec.policies).or(facts.failover_defaults);
+        let policies = Policies::read(&facts.application.spec.policies).unwrap_or_default();
+        let placement = facts.placement.filter(|_| outage == Outage::AgentSilent && !service.replaced);
+        let why = placement.and_then(|placement| {
+            let waits = waits((&policy, &policies), newest, &placement.failover, &row.cluster);
+            Some(waits.get(component)?.words(&placement.application, &row.cluster_name))
+        });
         let waits = why.map(|why| format!("; {component} waits for this cluster, because {why}")).unwrap_or_default();
+        let is_queued = waits.is_empty() && placement.is_some_and(|placement| !placement.failover.queued.is_empty());
+        let waits = if is_queued { "; more stand-ins start when those before them are ready" } else { &waits };
         service.message = format!("{}{waits}; last known: {known}", outage.words(&row.cluster_name));
     }
     service

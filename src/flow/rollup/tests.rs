@@ -136,6 +136,7 @@ impl Scene {
         status(
             now,
             &Facts {
+                failover_defaults: &Default::default(),
                 application: &self.application,
                 previous: &self.previous,
                 revision: Some(("web-v1", &self.revision)),

@@ -17,7 +17,7 @@ use crate::{
     cron,
     model::{
         Digest, ObjectRef, Placement, Report, Uid,
-        placement::{Hold, Row, Share},
+        placement::{Hold, Row, Share, StandIn},
         revision::{RenderedComponent, Revision},
         run::{PastRun, Run, RunState},
         work::Removal,
@@ -38,6 +38,10 @@ pub struct Next<'a> {
     pub shares: &'a BTreeMap<Uid, BTreeMap<String, Share>>,
     /// Replicas that are to leave a cluster and are still there.
     pub holds: &'a [Hold],
+    /// What runs in place of lost clusters.
+    pub stand_ins: &'a [StandIn],
+    /// Clusters that are off: no run continues there.
+    pub off: &'a BTreeMap<Uid, String>,
     /// Removals that the agents have yet to confirm.
     pub removals: &'a BTreeMap<Uid, Vec<Removal>>,
     /// UID of the `kube-system` namespace of a cluster.
@@ -119,7 +123,7 @@ pub fn carried(
         runs.filter_map(|(index, manifest)| Some((index, manifest.run?))).collect()
     };
     let mut memory = Memory::default();
-    let before = LazyCell::new(|| Before::of(previous, reports, next.removals));
+    let before = LazyCell::new(|| Before::of(previous, reports, next));
     let mut past = previous.past_runs.clone();
     let mut asked = BTreeSet::new();
     for component in revision.components.iter() {
@@ -158,11 +162,8 @@ struct Before<'a> {
 type Runs = BTreeMap<ObjectRef, Vec<Run>>;
 
 impl<'a> Before<'a> {
-    fn of(
-        previous: &'a Placement,
-        reports: &BTreeMap<Uid, Arc<Report>>,
-        removals: &'a BTreeMap<Uid, Vec<Removal>>,
-    ) -> Self {
+    fn of(previous: &'a Placement, reports: &BTreeMap<Uid, Arc<Report>>, next: Next<'a>) -> Self {
+        let removals = next.removals.iter().filter(|(cluster, _)| !next.off.contains_key(*cluster));
         let row = |row: &'a Row| {
             let mut runs = Runs::new();
             for run in known(row, reports.get(&row.cluster).map(Arc::as_ref)) {
@@ -173,7 +174,7 @@ impl<'a> Before<'a> {
         let objects = |removals: &'a Vec<Removal>| removals.iter().map(|removal| (&removal.object, removal)).collect();
         Self {
             rows: previous.rows.iter().map(row).collect(),
-            removing: removals.iter().map(|(cluster, removals)| (cluster, objects(removals))).collect(),
+            removing: removals.map(|(cluster, removals)| (cluster, objects(removals))).collect(),
         }
     }
 
@@ -230,6 +231,7 @@ impl<'a> Before<'a> {
                     let system_uid = (next.system_uid)(cluster);
                     let back = take(past, |past| wanted.is(&past.run) && past.is_of(cluster, &system_uid));
                     let back = back.map(|past| past.run).or_else(|| self.of_others(cluster, own, wanted, next));
+                    let back = back.or_else(|| self.of_replaced(cluster, wanted, next));
                     let moved = || {
                         // One that has waited for this very cluster has begun nothing.
                         let moved = self.moved(own, wanted, next.holds, &mut leaving);
@@ -261,6 +263,20 @@ impl<'a> Before<'a> {
         let is_known = self.rows.get(cluster).is_some_and(|(row, _)| row.revision == next.revision);
         let asks = own.is_none() && !is_known;
         asks.then(|| next.others.ended(cluster, wanted.object, wanted.content)).flatten()
+    }
+
+    /// The ended run of a lost cluster that this one stands in for, or of a stand-in of this one. A cluster that ran the
+    /// component before the loss has its own run.
+    fn of_replaced(&self, cluster: &Uid, wanted: &Wanted<'_>, next: Next<'_>) -> Option<Run> {
+        next.stand_ins.iter().find_map(|stand_in| {
+            let other = match self.has(cluster, wanted.component) {
+                false if stand_in.cluster == *cluster => &stand_in.lost,
+                true if stand_in.lost == *cluster && stand_in.component == wanted.component => &stand_in.cluster,
+                _ => return None,
+            };
+            let run = self.run(other, wanted).filter(|run| run.has_ended())?;
+            Some(run.clone().said_elsewhere(&self.name(other)))
+        })
     }
 
     /// Whether the cluster is known to run another version of the object.

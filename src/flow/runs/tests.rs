@@ -258,8 +258,11 @@ impl Others for Neighbour {
 fn nothing() -> Next<'static> {
     static SHARES: BTreeMap<Uid, BTreeMap<String, Share>> = BTreeMap::new();
     static REMOVALS: BTreeMap<Uid, Vec<Removal>> = BTreeMap::new();
+    static OFF: BTreeMap<Uid, String> = BTreeMap::new();
     Next {
         revision: "pay-v2",
+        stand_ins: &[],
+        off: &OFF,
         shares: &SHARES,
         holds: &[],
         removals: &REMOVALS,

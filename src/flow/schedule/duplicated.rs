@@ -27,6 +27,7 @@ mod spreading;
 
 /// Clusters named in one sentence; the refusals name all of them.
 const NAMED_MAX: usize = 3;
+const WITH_NAMESPACE: &str = "other applications of the namespace failed over to it";
 
 /// Room that a cluster offers, its id, and the room that would be left.
 type Best = (u64, Id, Room);
@@ -65,12 +66,17 @@ impl<'a> Solver<'a> {
             (self.fleet.at(id).name.clone(), "the application runs there already".to_owned())
         } else if let (Some((spare, id, room)), next) = self.roomiest(&bundle, eligibility) {
             let next = next.map(|(spare, id)| format!(", next is {} with {spare}", self.fleet.at(id).name));
-            let reason = format!("most room: {spare}{}", next.unwrap_or_default());
+            let (reason, detail) = match self.is_preferred(id) {
+                true => (WITH_NAMESPACE.to_owned(), WITH_NAMESPACE.to_owned()),
+                false => {
+                    (format!("most room: {spare}{}", next.unwrap_or_default()), format!("it has most room, {spare}"))
+                }
+            };
             for component in &group.components {
                 self.give(id, component, full(component), || reason.clone());
             }
             self.take(id, room);
-            (self.fleet.at(id).name.clone(), format!("it has most room, {spare}"))
+            (self.fleet.at(id).name.clone(), detail)
         } else {
             for component in &group.components {
                 self.lack(component, no_cluster_fits(self.fleet.len(), self.tally(eligibility)));
@@ -285,9 +291,11 @@ impl<'a> Solver<'a> {
 
     /// The best cluster that the bundle fits, with the room that is left there, and the next best one.
     fn roomiest(&self, bundle: &Bundle<'a>, eligibility: &GroupEligibility) -> (Option<Best>, Option<(u64, Id)>) {
-        let claim = |id: Id| (Reverse(eligibility.table.tier(id)), self.spare(bundle, id), Reverse(id));
+        let claim = |id: Id| {
+            ((self.is_preferred(id), Reverse(eligibility.table.tier(id))), self.spare(bundle, id), Reverse(id))
+        };
         let could = |id: &Id| self.is_taken_from(*id) || bundle.could(*id);
-        let mut claims: BinaryHeap<(Reverse<Tier>, u64, Reverse<Id>)> =
+        let mut claims: BinaryHeap<((bool, Reverse<Tier>), u64, _)> =
             self.eligible(eligibility).filter(could).map(claim).collect();
         let mut best = None;
         while let Some((_, spare, Reverse(id))) = claims.pop() {
@@ -298,6 +306,12 @@ impl<'a> Solver<'a> {
             }
         }
         (best, None)
+    }
+
+    /// Applications of one namespace often call each other, so they fail over to the same cluster.
+    fn is_preferred(&self, id: Id) -> bool {
+        let preferred = &self.problem.failover.preferred;
+        !preferred.is_empty() && preferred.contains(self.fleet.uid(id))
     }
 
     fn fits(&self, bundle: &Bundle<'a>, id: Id) -> bool {
@@ -413,6 +427,7 @@ pub fn word(why: &Why) -> &'static str {
         Why::Tainted { .. } => "tainted",
         Why::Spread { .. } => "excluded by the spread",
         Why::Preempted { .. } => "making room for others",
+        Why::Delayed { .. } => "where it starts later",
         Why::Returned => "lost until a moment ago",
         Why::KeepsRevision { .. } => "with an older revision",
     }

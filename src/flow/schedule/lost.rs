@@ -10,8 +10,7 @@
 //! | divided total | runs elsewhere |
 //! | full copy in each target | one more copy, if the spread of the policy lacks one |
 //! | in one cluster | runs elsewhere as a whole, after a longer time |
-//! | with data, or of an Application with data | waits for its cluster |
-//! | Job, CronJob, DaemonSet | waits for its cluster |
+//! | with data, fenced, Job, CronJob, DaemonSet | waits for its cluster or for a user ([`crate::failover::waits`]) |
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -24,9 +23,9 @@ use crate::{
         Fleet,
         policies::{Policies, Spread},
     },
+    failover::{may_run_twice, scaled, waits},
     model::{
         Policy, Uid,
-        application::{FailoverMode, FailoverPolicy},
         placement::{Placement, Row, Share, Why},
         revision::RenderedComponent,
     },
@@ -86,10 +85,17 @@ impl Problem {
         ending
     }
 
-    /// Replicas that others replace because their cluster is lost.
+    /// Replicas that others replace because their cluster is lost, with those that an autoscaler added there.
     pub fn replaced(&self) -> Hidden {
         let mut hidden = self.previous.as_deref().map(|previous| hidden(self, previous)).unwrap_or_default();
         hidden.retain(|cluster, _| self.lost.get(cluster).is_some_and(|loss| loss.is_silent()));
+        for (cluster, lost) in &mut hidden {
+            for component in self.components.iter() {
+                if let Some(replicas) = lost.get_mut(&component.name) {
+                    *replicas += scaled::extra(self, cluster, component, *replicas);
+                }
+            }
+        }
         hidden
     }
 }
@@ -143,16 +149,15 @@ impl Counted {
             }
         }
         let policies = problem.policies.iter().map(|policy| relaxed(policy, hidden.len() as u64)).collect();
-        let problem = Problem { previous: Some(Arc::new(next)), policies, ..problem.clone() };
+        let components = scaled::components(problem, &hidden);
+        let problem = Problem { previous: Some(Arc::new(next)), policies, components, ..problem.clone() };
         Some(Self { problem, hidden })
     }
 
     fn restore(&self, fleet: &Fleet, problem: &Problem, solution: &mut Solution) {
         let rows = || problem.previous.iter().flat_map(|previous| &previous.rows);
-        let is_lost = self.hidden.keys().any(|cluster| problem.lost[cluster].is_silent());
-        if is_lost {
-            self.start_nothing_twice(problem, solution);
-        }
+        self.start_nothing_twice(problem, solution);
+        scaled::restore_copies(problem, &self.problem.components, solution);
         let is_there = |row: &&Row| fleet.get(&row.cluster).is_some_and(|known| !known.deleting);
         for row in rows().filter(is_there) {
             if let Some(hidden) = self.hidden.get(&row.cluster) {
@@ -161,11 +166,14 @@ impl Counted {
         }
     }
 
-    /// Components that may not run twice, and run in a lost cluster, do not follow the stand-ins of others into new ones.
+    /// Components that may not run twice, and run in a lost cluster, do not follow the stand-ins of others into new ones,
+    /// unless a user has requested it.
     fn start_nothing_twice(&self, problem: &Problem, solution: &mut Solution) {
         let Ok(policies) = Policies::read(&problem.policies) else { return };
         let rows = || problem.previous.iter().flat_map(|previous| &previous.rows);
-        let is_lost = |row: &&Row| self.hidden.contains_key(&row.cluster) && problem.lost[&row.cluster].is_silent();
+        let is_lost = |row: &&Row| {
+            self.hidden.contains_key(&row.cluster) && !problem.failover.state.requested.contains(&row.cluster)
+        };
         let follows = |component: &&RenderedComponent| {
             !may_run_twice(component)
                 && policies.spread(&component.name).1 == Spread::Divided
@@ -242,17 +250,11 @@ fn relaxed(policy: &Policy, lost: u64) -> Policy {
 
 fn hidden(problem: &Problem, previous: &Placement) -> Hidden {
     let Ok(policies) = Policies::read(&problem.policies) else { return Hidden::new() };
-    let waits = why_all_wait(&problem.policies, &problem.components).is_some();
-    let is_alone = |component: &&RenderedComponent| policies.spread(&component.name).1 == Spread::Single;
-    let stays_alone = problem.components.iter().filter(is_alone).any(|component| !may_run_twice(component));
-    let moves = |component: &RenderedComponent, loss: Loss| {
-        !waits
-            && may_run_twice(component)
-            && match policies.spread(&component.name).1 {
-                Spread::Divided if component.replicas.is_some() => true,
-                Spread::Divided | Spread::Duplicated => policies.is_spread(&component.name),
-                Spread::Single => loss >= Loss::Long && !stays_alone,
-            }
+    let policy = problem.failover_policy();
+    let moves = |component: &RenderedComponent, loss: Loss| match policies.spread(&component.name).1 {
+        Spread::Divided if component.replicas.is_some() => true,
+        Spread::Divided | Spread::Duplicated => policies.is_spread(&component.name),
+        Spread::Single => loss >= Loss::Long,
     };
     let is_lost = |cluster: &Uid| problem.lost.get(cluster).is_some_and(|loss| *loss != Loss::Left);
     let is_silent = |cluster: &Uid| problem.lost.get(cluster).is_some_and(|loss| loss.is_silent());
@@ -273,6 +275,7 @@ fn hidden(problem: &Problem, previous: &Placement) -> Hidden {
     for row in &previous.rows {
         let Some(&loss) = problem.lost.get(&row.cluster).filter(|loss| **loss != Loss::Left) else { continue };
         let mut here = BTreeMap::new();
+        let waits = waits((&policy, &policies), &problem.components, &problem.failover.state, &row.cluster);
         for component in problem.components.iter() {
             let name = component.name.as_str();
             let Some(had) = row.components.get(name).map(|share| share.replicas.unwrap_or(1)) else { continue };
@@ -281,7 +284,7 @@ fn hidden(problem: &Problem, previous: &Placement) -> Hidden {
                 Loss::Returned if !is_replaced(&row.cluster, name) => had,
                 Loss::Returned if is_divided => lacking.get(name).copied().unwrap_or(0).min(had),
                 Loss::Returned => 0,
-                loss if moves(component, loss) || is_replaced(&row.cluster, name) => 0,
+                loss if moves(component, loss) && !waits.contains_key(name) || is_replaced(&row.cluster, name) => 0,
                 _ => had,
             };
             if let Some(lacking) = lacking.get_mut(name) {
@@ -296,27 +299,4 @@ fn hidden(problem: &Problem, previous: &Placement) -> Hidden {
         }
     }
     hidden
-}
-
-/// Why a component of a lost cluster does not run elsewhere, although others may; `None` if it may.
-pub fn why_waits(policies: &[Policy], components: &[RenderedComponent], component: &str) -> Option<&'static str> {
-    let known = components.iter().find(|known| known.name == component);
-    let own = known.filter(|known| !may_run_twice(known)).map(|_| "it may not run twice");
-    why_all_wait(policies, components).or(own)
-}
-
-fn why_all_wait(policies: &[Policy], components: &[RenderedComponent]) -> Option<&'static str> {
-    match () {
-        () if FailoverPolicy::of(policies).mode == FailoverMode::Never => Some("the policy failover says so"),
-        () if components.iter().any(RenderedComponent::may_have_data) => Some("the Application may have data there"),
-        () => None,
-    }
-}
-
-/// Whether a second copy does no harm: not of what runs to an end, nor of what belongs to the nodes of its cluster.
-fn may_run_twice(component: &RenderedComponent) -> bool {
-    component.manifests.iter().all(|manifest| {
-        let gvk = &manifest.object.gvk;
-        manifest.run.is_none() && (gvk.group.as_str(), gvk.kind.as_str()) != ("apps", "DaemonSet")
-    })
 }

@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
 };
 
+pub(crate) use self::explain::misfit;
 pub use self::{
     bind::{Bound, bind},
     preempt::{Eviction, Evictions, PreemptionCandidate},
@@ -29,15 +30,17 @@ use self::{
     solver::GroupEligibility,
 };
 pub use self::{
-    lost::{Loss, why_waits},
+    lost::Loss,
     upgrade::{Keeps, decide},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
     eligibility::{Fleet, Neighbours, Profiles, fleet},
+    failover::FailoverInputs,
     model::{
         Placement, Policy, Report, Timestamp, Uid,
+        failover::{FailoverPolicy, FailoverState},
         placement::{Hold, OTHER_CLUSTERS, Refusal, Share, StandIn, Why},
         revision::RenderedComponent,
     },
@@ -98,6 +101,10 @@ pub struct Problem {
     /// Lost clusters in which it runs, or that others stand in for. What may run twice does not count there.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<Uid, Loss>,
+    /// `spec.failover` of the FleetPolicy.
+    pub failover_defaults: FailoverPolicy,
+    /// Set by [`crate::failover::assess`].
+    pub failover: FailoverInputs,
     /// Replicas that it gives up to make room for others.
     #[serde(rename = "cessions")]
     pub evictions: Evictions,
@@ -126,6 +133,11 @@ impl Running {
 }
 
 impl Problem {
+    /// The policy `failover` of the Application, with the defaults of the fleet.
+    pub fn failover_policy(&self) -> FailoverPolicy {
+        FailoverPolicy::of(&self.policies).or(&self.failover_defaults)
+    }
+
     /// A component as a cluster is to run it: `keeps` says that the cluster keeps the revision that it has.
     pub fn component_in<'p>(
         &'p self,
@@ -207,6 +219,8 @@ pub struct Solution {
     pub holds: Vec<Hold>,
     /// What runs in place of replicas in lost clusters; [`crate::transition`] counts it.
     pub stand_ins: Vec<StandIn>,
+    /// What the next placement stores about failover; [`crate::transition`] sets it.
+    pub failover: FailoverState,
     /// Replicas that move only because of a rebalance.
     pub rebalanced: u64,
 }
@@ -337,6 +351,7 @@ impl Decision {
             broken,
             holds: Vec::new(),
             stand_ins: Vec::new(),
+            failover: FailoverState::default(),
             rebalanced,
         };
         solution.explain_kept(fleet);
@@ -346,6 +361,27 @@ impl Decision {
 }
 
 impl Solution {
+    /// Takes a component out of a cluster.
+    pub(crate) fn remove(&mut self, cluster: &Uid, component: &str) {
+        let Some(shares) = self.shares.get_mut(cluster) else { return };
+        shares.remove(component);
+        if shares.is_empty() {
+            self.shares.remove(cluster);
+        }
+    }
+
+    /// Takes a component out of a cluster where it may not start yet, and gives the reason.
+    pub(crate) fn withhold(&mut self, fleet: &Fleet, cluster: &Uid, component: &str, detail: &str) {
+        self.remove(cluster, component);
+        self.refusals.push(Refusal {
+            cluster: cluster.clone(),
+            cluster_name: fleet.get(cluster).map(|known| known.name.clone()).unwrap_or_default(),
+            component: component.to_owned(),
+            why: Why::Delayed { detail: detail.to_owned() },
+        });
+        sort(&mut self.refusals);
+    }
+
     /// Subtracts the replicas that are new since the placement before from the free rooms.
     pub fn reserve(&self, fleet: &mut Fleet, problem: &Problem) {
         for component in problem.components.iter() {

@@ -10,6 +10,7 @@
 
 use crate::{
     eligibility::Fleet,
+    failover::{self, fence, pace},
     schedule::{Problem, Solution},
 };
 
@@ -19,12 +20,25 @@ mod trim;
 pub use trim::leaves_wholly;
 
 /// Decides by `decide`, and keeps what may not leave yet.
-pub fn plan(fleet: &mut Fleet, problem: &Problem, decide: impl FnOnce(&mut Fleet, &Problem) -> Solution) -> Solution {
-    let mut solution = decide(fleet, problem);
+pub fn plan(fleet: &mut Fleet, problem: &Problem, decide: impl Fn(&mut Fleet, &Problem) -> Solution) -> Solution {
+    let mut solution = next(fleet, problem, &decide);
+    solution.failover.observed = failover::observed(fleet, problem, |fleet, problem| next(fleet, problem, &decide));
+    solution
+}
+
+fn next(fleet: &mut Fleet, problem: &Problem, decide: impl Fn(&mut Fleet, &Problem) -> Solution) -> Solution {
+    let aimed = fence::with_targets(fleet, problem);
+    let mut solution = decide(fleet, &aimed);
+    solution.failover = problem.failover.state.clone();
+    solution.until = solution.until.into_iter().chain(problem.failover.until).min();
+    pace::limit(fleet, problem, &mut solution);
+    let fenced = fence::chosen(problem, &solution);
     let decided = stand_ins::counted(problem, &solution);
     trim::trim(fleet, problem, &mut solution);
+    fence::gate(fleet, problem, &fenced, &mut solution);
     solution.stand_ins = decided.map(|decided| stand_ins::next(problem, &decided, &solution)).unwrap_or_default();
     keep_removed(problem, &mut solution);
+    failover::conclude(fleet, problem, &mut solution);
     solution
 }
 

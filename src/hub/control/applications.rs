@@ -19,6 +19,7 @@ use super::{
 use crate::{
     flow::{
         eligibility::Fleet,
+        failover::fence,
         schedule::{Bound, Problem, Reasons, Solution, bind, preempt, solve_with},
         slice::{self, Cause, Change},
         transition,
@@ -226,10 +227,8 @@ impl Controller {
             return Losses::new();
         };
         let settling = self.settling.holds(now.monotonic_ms, previous.as_deref());
-        if let Some(previous) = &previous {
-            self.watch_losses(now, uid, &stored.view.spec.policies, previous);
-        }
         problem.profiles = profiles;
+        problem.failover.starting = self.starting_pods(now, uid, &problem);
         problem.held.clone_from(&settling);
         problem.rebalance = self.rebalance(&stored, previous.as_deref());
         let mut matter = Matter { stored: &stored, snapshot: &snapshot, problem };
@@ -278,6 +277,7 @@ impl Controller {
         }
         self.note_needs(now, &stored, &matter.problem.components, &solution);
         self.waiting.grew(now, uid, previous.as_deref(), &solution);
+        self.watch_queue(now, uid, &solution);
         if let Some(until) = solution.until {
             let in_ms = until.millis().saturating_sub(now.wall.millis()).max(0) as u64;
             self.mark(uid, now.monotonic_ms + in_ms, true);
@@ -287,7 +287,8 @@ impl Controller {
         if solution.goes_on() {
             self.mark(uid, now.monotonic_ms, true);
         }
-        let (claims, crowding) = self.claim(now, &matter, &solution);
+        let (mut claims, crowding) = self.claim(now, &matter, &solution);
+        fence::claim_room(&self.fleet, &matter.problem, &solution, &decided.0, &mut claims);
         let notes = Notes {
             rebalanced: self.end_rebalance(now, &stored, previous.as_deref(), matter.problem.rebalance, &solution),
             claims,
@@ -352,7 +353,7 @@ impl Controller {
         let same = previous.is_some()
             && !is_new
             && next.rows == old.rows
-            && (&next.holds, &next.stand_ins) == (&old.holds, &old.stand_ins)
+            && (&next.holds, &next.stand_ins, &next.failover) == (&old.holds, &old.stand_ins, &old.failover)
             && next.rebalanced == old.rebalanced
             && (&next.past_runs, &next.allowed) == (&old.past_runs, &old.allowed)
             && (&next.claims, &next.preempted) == (&old.claims, &old.preempted)

@@ -150,7 +150,8 @@ impl Controller {
             true => self.failover.lost.insert(uid.clone()),
             false => self.failover.lost.remove(uid),
         };
-        if changes {
+        // A request for a cluster that is lost already lets more move.
+        if changes || view.metadata.annotations.contains_key(FAILOVER_ANNOTATION) {
             for application in self.index.tenants.get(uid).cloned().unwrap_or_default() {
                 self.mark(&application, now.monotonic_ms, true);
             }

@@ -21,7 +21,7 @@ use crate::{
         records::{Blobs, Placements, Record, changes_of},
     },
     kinds::{
-        APPLICATION, APPLICATION_REVISION, CLUSTER, EVENT, JOIN_TOKEN, PLACEMENT_PROFILE, PRIORITY_CLASS,
+        APPLICATION, APPLICATION_REVISION, CLUSTER, EVENT, FLEET_POLICY, JOIN_TOKEN, PLACEMENT_PROFILE, PRIORITY_CLASS,
         application::source_digest,
     },
     model::{
@@ -29,6 +29,7 @@ use crate::{
         application::Affinity,
         binding::Binding,
         cluster::{ClusterSpec, ClusterStatus, FAILED_OVER},
+        failover::{FailoverPolicy, FleetPolicy},
         object::Metadata,
         placement::{Refusal, Row},
         priority::PriorityClasses,
@@ -60,6 +61,8 @@ pub struct Index {
     /// The platform's rules for placement.
     pub profiles: Profiles,
     pub classes: PriorityClasses,
+    /// `spec.failover` of the FleetPolicy.
+    pub failover_defaults: FailoverPolicy,
     priorities: BTreeMap<Uid, i32>,
     by_priority: BTreeMap<i32, BTreeSet<Uid>>,
     /// Affinity terms, by Application that has some.
@@ -109,6 +112,8 @@ pub struct Touched {
     pub profiles: BTreeSet<String>,
     /// Names of priority classes that came or went.
     pub classes: BTreeSet<String>,
+    /// The FleetPolicy has other defaults.
+    pub fleet_policy: bool,
     /// (cluster, application).
     pub reports: BTreeSet<(Uid, Uid)>,
     pub events: Vec<(Key, Option<Entry>)>,
@@ -262,6 +267,7 @@ impl Index {
             None if is(&CLUSTER) => self.read_cluster(key, entry, touched),
             None if is(&PLACEMENT_PROFILE) => self.read_profile(key, entry, touched),
             None if is(&PRIORITY_CLASS) => self.read_class(key, entry, touched),
+            None if is(&FLEET_POLICY) => self.read_fleet_policy(entry, touched),
             None if is(&JOIN_TOKEN) => self.read_token(key, entry),
             None if is(&EVENT) => {
                 touched.events.push((key.clone(), entry.cloned()));
@@ -437,6 +443,13 @@ impl Index {
         for application in self.applications.keys().cloned().collect::<Vec<_>>() {
             self.rank(&application);
         }
+        Ok(())
+    }
+
+    fn read_fleet_policy(&mut self, entry: Option<&Entry>, touched: &mut Touched) -> Result<(), object::Invalid> {
+        let policy: FleetPolicy = entry.map(|entry| object::view(&entry.value)).transpose()?.unwrap_or_default();
+        touched.fleet_policy |= policy.spec.failover != self.failover_defaults;
+        self.failover_defaults = policy.spec.failover;
         Ok(())
     }
 

@@ -36,6 +36,7 @@ use self::{
     reservations::Reservations,
     revisions::RenderFaults,
     settling::Settling,
+    stand_ins::StandIns,
     waking::Waiting,
 };
 use super::{
@@ -63,7 +64,6 @@ mod deletion;
 mod draining;
 mod driver;
 mod expiry;
-mod failover;
 mod figures;
 mod hearing;
 mod incidents;
@@ -71,6 +71,7 @@ mod index;
 mod inquiry;
 mod lanes;
 mod liveness;
+mod losses;
 mod neighbours;
 mod outbox;
 mod plugins;
@@ -87,6 +88,7 @@ mod rooms;
 mod runs;
 mod settling;
 mod sharing;
+mod stand_ins;
 mod staying;
 #[cfg(test)]
 mod tests;
@@ -204,6 +206,7 @@ pub struct Controller {
     /// What agents have sent about each Cluster since this process leads.
     members: BTreeMap<Uid, Member>,
     failover: Failover,
+    stand_ins: StandIns,
     /// Why a cluster is not ready; `None` if it is.
     outages: BTreeMap<Uid, Option<Outage>>,
     reservations: Reservations,
@@ -365,6 +368,7 @@ impl Controller {
         self.plugins.start_over();
         self.rounds = Rounds::default();
         self.claims = Claims::default();
+        self.stand_ins = StandIns::default();
         self.runs_everywhere.clear();
         let clusters = &self.index.clusters;
         self.members.retain(|uid, _| clusters.contains_key(uid));
@@ -374,7 +378,7 @@ impl Controller {
     }
 
     fn on_touched(&mut self, now: Now, touched: &Touched) {
-        let mut chosen_anew = false;
+        let mut chosen_anew = touched.fleet_policy;
         for object in touched.clusters.iter().chain(&touched.applications) {
             self.refusals.clear(object);
         }
@@ -407,6 +411,7 @@ impl Controller {
             let refused = self.is_refused(application, cluster);
             self.reservations.refused(now.monotonic_ms, (cluster, application), refused);
             self.reserve_in(application, cluster);
+            self.note_stand_ins(application);
             self.on_report_stored(now, application, cluster);
         }
         if chosen_anew {

@@ -36,9 +36,10 @@ impl Controller {
             found: self.found(application, previous.as_deref(), components),
             confirmed: confirmed_replicas(&application.metadata),
             policies,
+            failover_defaults: self.index.failover_defaults.clone(),
             ..Problem::default()
         };
-        let Some(previous) = previous else { return problem };
+        let Some(previous) = previous else { return self.with_losses(now, application, problem) };
         let uid = previous.application_uid.clone();
         let (previous, resumed) = self.resumed(&uid, previous, components);
         let asking =
@@ -46,17 +47,17 @@ impl Controller {
         let others = previous.rows.iter().map(|row| &row.revision).filter(|name| **name != revision);
         let others: BTreeSet<&String> = others.collect();
         let runs = |name: &String| Some((name.clone(), asking(&self.index.snapshot(&uid, name)?.revision.components)));
-        Problem {
+        let problem = Problem {
             components: asking(components),
             running: Running { revisions: others.into_iter().filter_map(runs).collect(), resumed },
             last: self.last(&previous, revision),
             reports: self.index.reports_of(&uid),
             overlap_seconds: (OVERLAP_GRACES * self.settings.grace_ms / 1000).try_into().unwrap_or(u32::MAX),
             evictions: self.evictions(&uid),
-            lost: self.lost(now, application, &previous),
             previous: Some(previous),
             ..problem
-        }
+        };
+        self.with_losses(now, application, problem)
     }
 
     /// The revision of the last decision, if it differs from `revision`.

@@ -63,6 +63,8 @@ impl Controller {
                 });
                 let comes_home = leaves && !is_excluded && stood_in;
                 let known = known.or(comes_home.then_some(FAILBACK_AUTHOR));
+                let off_by = problem.failover.state.off.get(cluster).filter(|_| leaves);
+                let known = known.or(off_by.map(String::as_str));
                 // A new image is no request to leave a cluster that has lost its label.
                 let asked = editor.filter(|_| if is_excluded { has_other_policies } else { leaves });
                 match known.or(asked) {

@@ -55,6 +55,7 @@ impl Controller {
     /// Reserves what an Application's placement needs and is not seen yet. While another placement is being written, or
     /// the outcome of a write is unknown, all that either may need is held.
     pub(super) fn reserve(&mut self, application: &Uid) {
+        self.note_stand_ins(application);
         let written = self.lanes.get(application).and_then(|lane| lane.placement.clone());
         let stored = self.index.placement(application);
         self.reservations.settle(application, stored.as_deref());

@@ -178,6 +178,7 @@ impl Controller {
         for words in standing_in(next).difference(&standing_in(previous)) {
             self.tell(now, stored, true, FAILED_OVER, words.clone());
         }
+        self.tell_of_failover_state(now, stored, previous, next);
         let is_back = |stand_in: &StandIn| !self.failover.is_lost(&stand_in.lost) && self.is_present(&stand_in.lost);
         if next.stand_ins.is_empty() && previous.stand_ins.iter().any(is_back) {
             let words = "the lost cluster is back: what ran in its place has ended".to_owned();

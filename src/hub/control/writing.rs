@@ -119,6 +119,7 @@ impl Controller {
                 plugin: self.plugins.failure(uid),
                 class: self.index.classes.missing(&stored.view.spec.policies),
                 held: &held,
+                failover_defaults: &self.index.failover_defaults,
             },
         )
     }

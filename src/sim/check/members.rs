@@ -1,4 +1,4 @@
-//! Rules 1, 8 and 11, of what an agent does in its member: it deletes what a removal orders, applies what a work lists, and
+//! Rules 1, 5, 8 and 11, of what an agent does in its member: it deletes what a removal orders, applies what a work lists, and
 //! changes nothing of others.
 
 use serde_json::Value;
@@ -60,6 +60,14 @@ impl Checker {
         });
         if let Some(missing) = unapplied.next().map(|manifest| manifest.object.clone()) {
             self.violate(now_ms, 8, format!("{place}: {object} was removed before {missing} was applied"));
+        }
+    }
+
+    /// Rule 5, after every apply: at most one member has a fenced workload.
+    pub fn count_copies(&mut self, now_ms: u64, sites: &[Site], object: &ObjectRef) {
+        let copies = || sites.iter().filter(|site| site.member.uid(object).is_some()).map(|site| &site.name);
+        if self.fenced.contains(object) && copies().count() > 1 {
+            self.violate(now_ms, 5, format!("{object} is fenced, and runs in {:?}", Vec::from_iter(copies())));
         }
     }
 

@@ -109,6 +109,8 @@ pub struct Checker {
     joined_ms: BTreeMap<String, u64>,
     /// Every Application is divided by room.
     pub divided_only: bool,
+    /// The workloads of fenced components.
+    pub fenced: BTreeSet<ObjectRef>,
 }
 
 /// What a manifest asks of a cluster.

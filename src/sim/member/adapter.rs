@@ -19,7 +19,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{Change, Config, Counts, Member};
 use crate::{
-    agent::cluster::{Capacity, Cluster, Deletion, Edit, Live, NamespaceFacts, Rejection},
+    agent::cluster::{Capacity, Cluster, Deletion, Edit, Live, NamespaceFacts, Propagation, Rejection},
     model::{GroupVersionKind, Now, ObjectRef, Timestamp, Uid, cluster::Facts},
 };
 
@@ -180,7 +180,13 @@ impl Cluster for SimulatedCluster {
         Ok(self.read(|member| member.get(object)))
     }
 
-    async fn delete(&self, namespace: &str, object: &ObjectRef, uid: &Uid) -> Result<Deletion, Rejection> {
+    async fn delete(
+        &self,
+        namespace: &str,
+        object: &ObjectRef,
+        uid: &Uid,
+        _: Propagation,
+    ) -> Result<Deletion, Rejection> {
         self.reach()?;
         self.change(|member, now| member.delete(now, namespace, object, uid))
     }
@@ -269,7 +275,7 @@ mod tests {
         }
         let uid = cluster.read(|member| member.uid(&ObjectRef::of(&all[0]).expect("ref")).cloned()).expect("uid");
         let reference = ObjectRef::of(&all[0]).expect("ref");
-        assert_eq!(cluster.delete("shop", &reference, &uid).await, Ok(Deletion::Gone));
+        assert_eq!(cluster.delete("shop", &reference, &uid, Propagation::Background).await, Ok(Deletion::Gone));
         assert_eq!(watch.next().await, Some(Live::Deleted(reference)));
         assert_eq!(cluster.read(|member| member.pods().count()), 0);
     }

@@ -8,7 +8,7 @@ use std::{
 use super::{At, Happening, World};
 use crate::{
     agent::{
-        cluster::{Capacity, Deletion, Live, Rejection},
+        cluster::{Capacity, Deletion, Live, Propagation, Rejection},
         core::{self, Answer, Call, Config, Core},
         ledger::{Entry, Ledger, Made, Write, memory::MemoryLedger},
         link::{
@@ -257,6 +257,7 @@ impl World {
             namespace: made.object.name.namespace.clone(),
             object: made.object.clone(),
             uid: made.uid.clone().unwrap_or_default(),
+            propagation: Propagation::Background,
         };
         // An id that the core never gave: its answer is nobody's.
         self.request(at, 0, 0, call);
@@ -457,7 +458,7 @@ impl World {
                 let now = self.now();
                 Answer::Applied(self.sites[at].member.adopt(now, &namespace, &object))
             }
-            Call::Delete { namespace, object, uid } => {
+            Call::Delete { namespace, object, uid, .. } => {
                 let now = self.now();
                 let site = &mut self.sites[at];
                 let owner = site.member.owner(&object).map(str::to_owned);
@@ -508,6 +509,7 @@ impl World {
         {
             self.trace.line(self.now_ms, format_args!("{}: applied {reference}", site.name));
             self.check.applied(self.now_ms, site, reference, before, object);
+            self.check.count_copies(self.now_ms, &self.sites, reference);
         }
         result
     }

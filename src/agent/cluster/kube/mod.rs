@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     Capacity, Cluster, Deletion, EXECUTOR, Edit, FIELD_MANAGER, Live, NamespaceFacts, OVERLAY_MANAGER, PAUSED_UNTIL,
-    Rejection,
+    Propagation, Rejection,
 };
 use crate::{
     kinds::is_system_namespace,
@@ -182,12 +182,15 @@ impl Cluster for KubeCluster {
         Ok(self.read(path).await?.map(trimmed))
     }
 
-    async fn delete(&self, namespace: &str, object: &ObjectRef, uid: &Uid) -> Result<Deletion, Rejection> {
+    async fn delete(
+        &self,
+        namespace: &str,
+        object: &ObjectRef,
+        uid: &Uid,
+        propagation: Propagation,
+    ) -> Result<Deletion, Rejection> {
         let (gvk, resource) = self.discovery.served(&self.client, &object.gvk).await?;
         let path = resource.path(&gvk, &placed(object, namespace))?;
-        // A Job that is made anew must not run beside the pods of the old one.
-        let is_job = object.gvk.group == "batch" && object.gvk.kind == "Job";
-        let propagation = if is_job { "Foreground" } else { "Background" };
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": propagation,
             "preconditions": {"uid": uid.0}});
         let body = Some(("application/json", &options));

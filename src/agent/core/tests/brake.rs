@@ -80,3 +80,13 @@ fn rule_14_what_somebody_named_is_not_held() {
         assert_eq!(rig.member.deletes.len(), 30, "{reason:?} by {author}");
     }
 }
+
+#[test]
+fn rule_14_stand_ins_end_at_a_tenth_of_the_works_a_minute() {
+    let mut rig = many(120);
+    placed_elsewhere(&mut rig, 30, crate::model::work::FAILBACK_AUTHOR);
+    for deleted in [12, 24, 30] {
+        assert_eq!(rig.member.deletes.len(), deleted);
+        rig.pass(60_000);
+    }
+}

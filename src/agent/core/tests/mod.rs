@@ -4,6 +4,7 @@ mod adoption;
 mod brake;
 mod cron;
 mod data;
+mod fencing;
 mod hub;
 mod intake;
 mod ledger;

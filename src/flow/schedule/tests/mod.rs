@@ -151,6 +151,7 @@ impl Case {
             lost: self.lost.clone(),
             evictions: self.evictions.clone(),
             confirmed: self.confirmed,
+            ..Problem::default()
         }
     }
 

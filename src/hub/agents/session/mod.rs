@@ -131,6 +131,8 @@ pub struct Session {
     resume_ms: u64,
     /// Store revision of the last resume token.
     resumed: u64,
+    /// The store revision at the welcome, until a token for fenced works has gone out.
+    welcomed_at: Option<u64>,
     facts: Option<Facts>,
     outbox: Outbox,
     denials: u32,
@@ -162,6 +164,7 @@ impl Session {
             beat_ms: None,
             resume_ms: now.monotonic_ms,
             resumed: 0,
+            welcomed_at: None,
             facts: None,
             outbox: Outbox::default(),
             denials: 0,
@@ -323,6 +326,8 @@ impl Session {
         let comparable = incarnation.as_ref().is_none_or(|incarnation| *incarnation == self.config.incarnation);
         let ledger = if comparable { ledger } else { Vec::new() };
         self.outbox.works = self.lacking(&ledger);
+        self.welcomed_at = Some(reached);
+        self.confirm_fenced();
         self.resume_ms = now.monotonic_ms;
         self.outbox.welcome = Some(Welcome {
             protocol: PROTOCOL,
@@ -340,6 +345,14 @@ impl Session {
         effects.extend(self.facts(facts));
         effects.extend(sketch.map(|sketch| Effect::Forward(FromAgent::Sketch { cluster, sketch })));
         effects
+    }
+
+    /// An agent applies fenced works only after a resume token, which follows all works that it lacks (rule 5).
+    fn confirm_fenced(&mut self) {
+        if let Some(revision) = self.welcomed_at.take_if(|_| self.slice.works.iter().any(|work| work.is_fenced())) {
+            self.resumed = self.resumed.max(revision);
+            self.outbox.resume = Some(self.resumed);
+        }
     }
 
     fn beat(&mut self, now: Now) -> Vec<Effect> {
@@ -418,6 +431,7 @@ impl Session {
         }
         let surplus = self.replaced.len().saturating_sub(REPLACED_MAX);
         self.replaced.drain(..surplus);
+        self.confirm_fenced();
         effects
     }
 

@@ -21,6 +21,7 @@ use crate::{
         plugin::{Judgements, Question},
         quantity::{CPU, PODS},
         report::{ComponentReport, Endpoint, Health, ObjectReport, ObjectState, ReplicaCount, WorkloadReport},
+        run::Run,
         sketch::Shape,
         work::Removal,
     },
@@ -76,6 +77,10 @@ pub struct Agent {
     pub refuses: bool,
     /// Each component has a load balancer with this address.
     pub address: Option<String>,
+    /// What it reports of Jobs.
+    pub runs: Vec<Run>,
+    /// Objects that are to be removed do not go.
+    pub lingers: bool,
     pub works: BTreeMap<Uid, Work>,
     pub objects: BTreeMap<ObjectRef, (Uid, u32)>,
     /// What a pod of each asks for, in thousandths of a core.
@@ -224,7 +229,7 @@ impl World {
         let mut messages = Vec::new();
         for work in &slice.works {
             let held = agent.works.get(&work.application_uid).map_or(0, |held| held.generation);
-            if work.generation > held {
+            if work.generation > held || work.is_fenced() {
                 agent.carry_out(work, &self.slices);
             }
             let report = agent.report(work);
@@ -440,7 +445,7 @@ impl Agent {
             let cpu = cpu.and_then(|cpu| cpu.strip_suffix('m')?.parse().ok());
             self.asks.insert(manifest.object.clone(), cpu.unwrap_or(REQUEST));
         }
-        for removal in work.removals.iter().filter(|_| !work.orphans()) {
+        for removal in work.removals.iter().filter(|_| !work.orphans() && !self.lingers) {
             self.objects.remove(&removal.object);
         }
         self.works.insert(work.application_uid.clone(), work.clone());
@@ -506,9 +511,9 @@ impl Agent {
             refused: None,
             components,
             objects: work.manifests.iter().map(object).collect(),
-            removed: work.removals.iter().map(|removal| removal.object.clone()).collect(),
+            removed: work.removals.iter().filter(|_| !self.lingers).map(|removal| removal.object.clone()).collect(),
             trace: work.trace.clone(),
-            runs: Vec::new(),
+            runs: self.runs.clone(),
             notices: Vec::new(),
         }
     }
