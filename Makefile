@@ -47,7 +47,7 @@ advisories: $(DENY) ## Known advisories; needs the advisory database from the ne
 
 $(DENY):
 	@echo "installing cargo-deny $(DENY_VERSION) into $(dir $(@D)) (once, a few minutes)"
-	cargo install --locked --quiet --version $(DENY_VERSION) --root $(abspath $(@D)/..) cargo-deny
+	cargo install --locked --debug --quiet --version $(DENY_VERSION) --root $(abspath $(@D)/..) cargo-deny
 
 .PHONY: prerequisites
 prerequisites:

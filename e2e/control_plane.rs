@@ -306,6 +306,8 @@ impl Member {
         });
         // kwok reads a configuration from home when there is one.
         command.env("HOME", &self.directory);
+        // Tests are short of CPU time, not of memory.
+        command.env("GOGC", "300");
         command
     }
 

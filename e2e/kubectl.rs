@@ -45,6 +45,8 @@ impl Kubectl {
             .arg(assets::path("kubectl"))
             .env("KUBECONFIG", kubeconfig)
             .env("KUBERC", "off")
+            // The process ends before collecting garbage would pay off.
+            .env("GOGC", "off")
             .env("HOME", &run::current().directory);
         Kubectl { command: timeout, arguments: Vec::new(), stdin: None }
     }

@@ -9,24 +9,25 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Between probes for what must not happen.
+const WATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// Probes until it answers `Ok`, and returns that. Panics `within` later, naming `what` was waited
 /// for.
 #[track_caller]
 pub fn until<T, Seen: Display>(what: &str, within: Duration, mut probe: impl FnMut() -> Result<T, Seen>) -> T {
     let start = Instant::now();
-    let mut pause = PAUSE_MIN;
     loop {
         // Taken before the probe: one that takes long still gets a last look at the deadline.
         let late = start.elapsed() >= within;
         match probe() {
             Ok(value) => return value,
             Err(seen) if late => panic!("waited {within:?} for {what}; last seen: {seen}"),
-            Err(_) => sleep(pause),
+            // Most probes start kubectl, which takes CPU time from what is waited for.
+            Err(_) => sleep((start.elapsed() / 3).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
-        pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
@@ -38,7 +39,7 @@ pub fn throughout<Seen: Display>(what: &str, within: Duration, mut probe: impl F
         if let Err(seen) = probe() {
             panic!("expected for {within:?}: {what}; after {:?}: {seen}", start.elapsed());
         }
-        sleep(PAUSE_MAX.min(within));
+        sleep(WATCH_PAUSE.min(within));
     }
 }
 
