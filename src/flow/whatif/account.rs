@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hint, hints::hints};
+use super::{Hint, hints::hints, outcome::outcome};
 use crate::{
     eligibility::{Fleet, policies::Policies},
     model::{
@@ -127,11 +127,16 @@ pub struct Refused {
     pub lacks: String,
 }
 
-/// Decides, and describes the whole decision.
+/// Decides, and describes where this decision and those that follow from it end.
 pub fn account(fleet: &mut Fleet, problem: &Problem) -> Account {
     let solution = solve(fleet, problem);
-    let hints = hints(fleet, problem, &solution);
-    Account { hints, ..describe(fleet, problem, &solution) }
+    let mut outcome = outcome(fleet, problem, &solution);
+    let (fleet, last, solution) = match &mut outcome {
+        Some(outcome) => (&mut outcome.fleet, &outcome.problem, &outcome.solution),
+        None => (fleet, problem, &solution),
+    };
+    let hints = hints(fleet, last, solution);
+    Account { hints, ..describe(fleet, problem, solution) }
 }
 
 /// The workloads that make room, by these claims.
@@ -207,7 +212,7 @@ impl ComponentAccount<'_> {
                 from: *replicas,
                 ..Refused::default()
             };
-            refusals.extend(before.iter().map(leaving));
+            refusals.extend(before.iter().filter(|(uid, _)| !self.runs_in(uid)).map(leaving));
         }
         let counts: Option<Vec<u32>> = clusters.iter().map(|share| share.replicas).collect();
         let counts = counts.filter(|counts| match component {
@@ -226,6 +231,10 @@ impl ComponentAccount<'_> {
         }
     }
 
+    fn runs_in(&self, cluster: &Uid) -> bool {
+        self.solution.shares.get(cluster).is_some_and(|shares| shares.contains_key(self.name))
+    }
+
     fn name_of(&self, uid: &Uid) -> String {
         let known = self.fleet.get(uid).map(|cluster| cluster.name.clone());
         let row = || {
@@ -236,12 +245,21 @@ impl ComponentAccount<'_> {
     }
 
     fn chosen(&self, uid: &Uid, share: &Share, before: Option<Option<u32>>) -> Chosen {
+        let is_held = self.solution.holds.iter().any(|hold| hold.cluster == *uid && hold.component == self.name);
+        let mut rows = self.problem.previous.iter().flat_map(|placement| &placement.rows);
+        let (before, reason) = match is_held {
+            true => (
+                rows.find(|row| row.cluster == *uid).and_then(|row| Some(row.components.get(self.name)?.replicas)),
+                "stays until this cluster is ready and enough replicas are healthy in others".to_owned(),
+            ),
+            false => (before, share.reason.clone()),
+        };
         Chosen {
             cluster: self.name_of(uid),
             replicas: share.replicas,
             from: before.flatten(),
             is_new: before.is_none(),
-            reason: share.reason.clone(),
+            reason,
         }
     }
 
@@ -260,8 +278,7 @@ impl ComponentAccount<'_> {
             _ => None,
         };
         // A cluster may run some replicas and have no room for more.
-        let here = self.solution.shares.get(&refusal.cluster);
-        let stays = here.is_some_and(|shares| shares.contains_key(self.name));
+        let stays = self.runs_in(&refusal.cluster);
         Refused {
             cluster: refusal.cluster_name.clone(),
             reason: refusal.why.reason().to_owned(),

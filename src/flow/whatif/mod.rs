@@ -6,6 +6,7 @@ pub mod account;
 pub mod change;
 pub mod drill;
 pub mod hints;
+mod outcome;
 pub mod record;
 
 pub use change::Change;

@@ -42,9 +42,11 @@ fn placed(placement: &Placement) -> Shares {
     shares.collect()
 }
 
-/// Replicas of one or two components, and the CPU of each replica in multiples of [`REQUEST`].
+/// Replicas of one or two components, and the CPU of each replica in multiples of [`REQUEST`]. Both have the same
+/// size: beside new pods of another size, a plan counts only the room that is certain, and the hub may place more later.
 fn components() -> impl Strategy<Value = Vec<(u32, i64)>> {
-    prop::collection::vec((0u32..30, prop::sample::select(vec![1, 1, 1, 2, 3])), 1..3)
+    let sizes = prop::sample::select(vec![1, 1, 1, 2, 3]);
+    sizes.prop_flat_map(|size| prop::collection::vec((0u32..30, Just(size)), 1..3))
 }
 
 fn application(name: &str, components: &[(u32, i64)], policies: &Value) -> Value {
@@ -125,7 +127,8 @@ proptest! {
         world.pass(30_000);
 
         let placement = world.placement(&uid).unwrap_or_default();
-        prop_assert_eq!(planned(&told), placed(&placement), "{:#?}", told);
-        prop_assert_eq!(told.unplaced, placement.unplaced);
+        prop_assert_eq!(planned(&told), placed(&placement));
+        // The figures in a stored reason are those of the last decision that changed something.
+        prop_assert_eq!(Vec::from_iter(told.unplaced.keys()), Vec::from_iter(placement.unplaced.keys()));
     }
 }
