@@ -110,7 +110,9 @@ fn objects_outside_the_namespace_need_a_grant_of_the_hub_and_of_the_member() {
         "provisioner": "example.com/disks" });
     let mut settings = config_map("settings", "1");
     settings["metadata"]["namespace"] = "granted".into();
-    let addon = objects("addons", "disks", json!([settings, class, namespace]), within(&["eu"]));
+    let mut stray = class.clone();
+    stray["metadata"]["namespace"] = "granted".into();
+    let addon = objects("addons", "disks", json!([settings, stray, namespace]), within(&["eu"]));
 
     let refusal = federation.kubectl().args(["apply", "-f", "-"]).stdin(&addon).fails();
     assert_eq!(refusal.matches("ClusterGrant").count(), 3, "{refusal}");
@@ -135,6 +137,16 @@ fn objects_outside_the_namespace_need_a_grant_of_the_hub_and_of_the_member() {
             .map(|(kind, name)| get(member, "granted", kind, name).is_some())
     };
     assert_eq!(exist(), [true, true]);
+
+    // The namespace of a cluster-scoped object means nothing, and a Namespace has objects in it: the edit deletes nothing.
+    let uids = || {
+        ["storageclass", "namespace"]
+            .map(|kind| get(member, "granted", kind, "granted").unwrap()["metadata"]["uid"].take())
+    };
+    let before = uids();
+    federation.apply(&objects("addons", "disks", json!([settings, class]), within(&["eu"])));
+    federation.wait_until_status_says("addons", "disks", &["disks-v2", "Settled"]);
+    assert_eq!((uids(), exist()), (before, [true, true]));
 
     federation.kubectl().args(["delete", "clustergrant", "addons"]).ok();
     federation.kubectl().namespace("addons").args(["delete", "application", "disks", "--wait=false"]).ok();

@@ -1,9 +1,11 @@
 //! Asking before it happens: explain, plan, drill, and decisions as others follow them.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
-use crate::applications::{divided, replicas, wait_for_pods, web, within};
-use crate::federation::{Federation, SOON};
+use crate::applications::{divided, objects, replicas, wait_for_pods, web, within};
+use crate::federation::{Federation, SOON, hanse};
 use crate::run;
 use crate::scenarios_placement::sized;
 use crate::wait;
@@ -22,6 +24,13 @@ fn clusters(component: &Value) -> Value {
     clusters.map(|chosen| json!([chosen["cluster"], chosen["from"], chosen["replicas"]])).collect()
 }
 
+/// Writes an object to a file, and returns its path.
+fn file(directory: &Path, name: &str, object: &Value) -> String {
+    let path = directory.join(format!("{name}.json"));
+    std::fs::write(&path, object.to_string()).expect("a file");
+    path.display().to_string()
+}
+
 #[test]
 fn people_learn_where_and_why_before_and_after() {
     let members = sized();
@@ -31,11 +40,7 @@ fn people_learn_where_and_why_before_and_after() {
     federation.make_namespace("why");
     let shares = |name: &str| members.iter().map(|member| replicas(member, "why", name)).collect::<Vec<_>>();
     let directory = run::current().new_directory("why");
-    let file = |name: &str, application: &Value| {
-        let path = directory.join(format!("{name}.json"));
-        std::fs::write(&path, application.to_string()).expect("a file");
-        path.display().to_string()
-    };
+    let file = |name: &str, application: &Value| file(&directory, name, application);
 
     // Before anything is there: room for 8 and 16.
     let twelve = web("why", "shop", 12, "500m", divided());
@@ -99,5 +104,19 @@ fn people_learn_where_and_why_before_and_after() {
     }
     for member in members {
         wait_for_pods(member, "why", 0);
+    }
+}
+
+#[test]
+fn render_refuses_what_the_hub_would_refuse() {
+    let directory = run::current().new_directory("render");
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "metrics" } });
+    let application = file(&directory, "app", &objects("addons", "metrics", json!([namespace]), json!([])));
+    let grant =
+        json!({ "kind": "ClusterGrant", "spec": { "namespaces": ["addons"], "targetNamespaces": ["metrics"] } });
+    let grants = file(&directory, "grants", &grant);
+    for (flags, renders) in [(&[][..], false), (&["--unchecked"], true), (&["--grants", &grants], true)] {
+        let call = hanse(&[&["render", "-f", &application], flags].concat(), None);
+        assert_eq!((call.status.success(), call.stdout.contains("kind: Namespace")), (renders, renders), "{call}");
     }
 }

@@ -106,12 +106,14 @@ impl RenderedComponent {
         self.manifests.iter().any(|manifest| manifest.object.is_same(object))
     }
 
-    /// Whether it may have data that does not move with it to another cluster: it lists volumes, a StatefulSet, or an
-    /// object of a custom kind, such as a database. hanse does not move such a component unless a user tells it to.
+    /// Whether it may have data that does not move with it to another cluster: it lists or mounts volumes, or lists a
+    /// StatefulSet or an object of a custom kind, such as a database.
+    /// hanse does not move such a component unless a user tells it to.
     pub fn may_have_data(&self) -> bool {
         let is_stateful = |gvk: &GroupVersionKind| (gvk.group.as_str(), gvk.kind.as_str()) == ("apps", "StatefulSet");
         let mut kinds = self.manifests.iter().map(|manifest| &manifest.object.gvk);
         kinds.any(|gvk| holds_data(gvk) || is_stateful(gvk) || gvk.is_custom())
+            || self.pods(None).any(|(demand, _)| !demand.claims.is_empty())
     }
 
     /// All pods that a cluster runs with so many replicas of the workload; one, where it has no replicas to count.

@@ -73,12 +73,21 @@ pub struct Removal {
 /// Whether objects of this kind hold data that another cluster cannot make anew from their manifest. While the Application
 /// lists such an object, no work orders its removal: a component that moves leaves it behind.
 pub fn holds_data(gvk: &GroupVersionKind) -> bool {
+    holds_objects(gvk)
+        || matches!(
+            (gvk.group.as_str(), gvk.kind.as_str()),
+            ("", "PersistentVolumeClaim" | "PersistentVolume")
+                | ("snapshot.storage.k8s.io", "VolumeSnapshot")
+                | ("cdi.kubevirt.io", "DataVolume")
+        )
+}
+
+/// Whether deleting an object of this kind deletes other objects, which no removal names (rule 1). The agent gives such an
+/// object up instead of deleting it.
+pub fn holds_objects(gvk: &GroupVersionKind) -> bool {
     matches!(
         (gvk.group.as_str(), gvk.kind.as_str()),
-        ("", "PersistentVolumeClaim" | "PersistentVolume" | "Namespace")
-            | ("apiextensions.k8s.io", "CustomResourceDefinition")
-            | ("snapshot.storage.k8s.io", "VolumeSnapshot")
-            | ("cdi.kubevirt.io", "DataVolume")
+        ("", "Namespace") | ("apiextensions.k8s.io", "CustomResourceDefinition")
     )
 }
 

@@ -33,7 +33,7 @@ use crate::{
         Digest, GroupVersionKind, Now, ObjectRef, Report, Timestamp, Uid, Work,
         report::{Notice, ObjectState, Refused},
         text::named,
-        work::{Manifest, Removal, holds_data},
+        work::{Manifest, Removal, holds_data, holds_objects},
     },
     wire::limits::NOTICES_MAX,
 };
@@ -74,8 +74,8 @@ pub struct Holding {
     pub(super) replacing: Replacing,
     /// A removal waits for an object that is not written yet.
     is_held_back: bool,
-    /// An object is to be removed of a kind that the manifests have in another version.
-    has_versions: bool,
+    /// A removal may name the object of a manifest: in another version, or a cluster-scoped one with another namespace.
+    has_aliases: bool,
     notices: Vec<Notice>,
 }
 
@@ -115,6 +115,10 @@ impl Outcome {
     }
 }
 
+fn kind_and_name(object: &ObjectRef) -> [&str; 3] {
+    [&object.gvk.group, &object.gvk.kind, &object.name.name]
+}
+
 impl Holding {
     pub fn from_entry(entry: Entry) -> Self {
         let mut holding = Self {
@@ -136,7 +140,7 @@ impl Holding {
             waiting: BTreeMap::new(),
             replacing: Replacing::default(),
             is_held_back: false,
-            has_versions: false,
+            has_aliases: false,
             notices: Vec::new(),
         };
         holding.track();
@@ -207,11 +211,8 @@ impl Holding {
                 self.agenda.open(place);
             }
         }
-        let kinds: BTreeSet<&GroupVersionKind> = work.manifests.iter().map(|manifest| &manifest.object.gvk).collect();
-        self.has_versions = work.removals.iter().any(|removal| {
-            let gvk = &removal.object.gvk;
-            kinds.iter().any(|kind| kind.group == gvk.group && kind.kind == gvk.kind && kind.version != gvk.version)
-        });
+        let listed: BTreeSet<_> = work.manifests.iter().map(|manifest| kind_and_name(&manifest.object)).collect();
+        self.has_aliases = work.removals.iter().any(|removal| listed.contains(&kind_and_name(&removal.object)));
         for (index, removal) in work.removals.iter().enumerate() {
             let object = self.objects.entry(removal.object.clone()).or_insert_with(|| moved(&removal.object));
             if object.manifest.is_none() && object.wanted.take().is_some() {
@@ -372,9 +373,14 @@ impl Holding {
     /// `None` while a call on it is under way, an apply of an older generation perhaps: nobody can say that it is gone.
     fn removal_action(&self, removal: &Removal, now: Timestamp) -> Option<Action> {
         let object = self.objects.get(&removal.object).filter(|object| !object.busy)?;
-        // What the work lists it does not remove, whatever else it says and in whichever version of its kind.
-        let is_listed = |manifest: &Manifest| manifest.object.is_same(&removal.object);
-        if object.manifest.is_some() || self.has_versions && self.work.manifests.iter().any(is_listed) {
+        // What the work lists it does not remove, whatever else it says and under whichever reference.
+        let is_listed =
+            |manifest: &Manifest| match (&object.known, self.objects.get(&manifest.object).map(|listed| &listed.known))
+            {
+                (Known::Present(one), Some(Known::Present(other))) if one.uid == other.uid => true,
+                _ => manifest.object.is_same(&removal.object),
+            };
+        if object.manifest.is_some() || self.has_aliases && self.work.manifests.iter().any(is_listed) {
             return Some(Action::Done);
         }
         let remembered = self.remembered(&removal.object);
@@ -490,10 +496,12 @@ impl Holding {
             }
             Action::Apply(cause) => Outcome::step(Step::Apply(cause)),
             // A CronJob that was suspended because it was to leave goes on before it is let go.
-            Action::Delete(uid) if self.work.orphans() => Outcome::step(match cron::is_leaving(&tracked.known) {
-                true => Step::Patch(uid, Edit::Overlay(cron::stay())),
-                false => Step::Patch(uid, Edit::Merge(json!({"metadata": {"labels": {OWNER_LABEL: null}}}))),
-            }),
+            Action::Delete(uid) if self.work.orphans() || holds_objects(&object.gvk) => {
+                Outcome::step(match cron::is_leaving(&tracked.known) {
+                    true => Step::Patch(uid, Edit::Overlay(cron::stay())),
+                    false => Step::Patch(uid, Edit::Merge(json!({"metadata": {"labels": {OWNER_LABEL: null}}}))),
+                })
+            }
             Action::Suspend(uid) if tracked.manifest.is_some() => {
                 Outcome::step(Step::Patch(uid, Edit::Overlay(cron::leave(now.wall))))
             }

@@ -63,6 +63,9 @@ struct Unhealthy<'a> {
     since: u64,
     /// Its pods lack what an old workload may hold.
     lacks_room: bool,
+    /// Replicas that an old workload keeps all the same: half of its own while none of them is ready, because what its pods
+    /// lack may be held by a third workload.
+    spares: u32,
     claims: &'a [String],
 }
 
@@ -193,7 +196,8 @@ impl Holding {
         if has_failed || tracked.replicas() == Some(0) || tracked.ends_first || new.iter().any(shares_claim) {
             return None;
         }
-        let replicas = match new.iter().any(|new| new.lacks_room) {
+        let gets_room = |new: &&Unhealthy<'_>| new.lacks_room && tracked.replicas().unwrap_or(1) > new.spares;
+        let replicas = match new.iter().any(gets_room) {
             false => None,
             true => Some(self.fewer(old, tracked, pods(old))?),
         };
@@ -222,13 +226,14 @@ impl Holding {
         let told = standing.observed.map(|observed| observed.message.as_str());
         let mut told = told.into_iter().chain(standing.pods.trouble.as_deref());
         // Pods that have room and are not ready come first: more room would not help them.
-        let ready = standing.observed.and_then(|observed| observed.replicas).map(|count| count.ready);
-        let is_starting = ready.is_some_and(|ready| standing.pods.bound > ready);
+        let count = standing.observed.and_then(|observed| observed.replicas);
+        let is_starting = count.is_some_and(|count| standing.pods.bound > count.ready);
+        let spares = count.filter(|count| count.ready == 0).map_or(0, |count| count.desired / 2);
         let lacks_room = !is_starting
             && told
                 .any(|message| [&lack::ROOM[..], &lack::NODE, &lack::VOLUME].iter().any(|it| lack::says(message, it)));
         let claims = self.objects.get(object).map(|tracked| &tracked.claims[..]);
         let since = self.made.get(object).map_or(0, |made| made.since);
-        Some(Unhealthy { manifest, since, lacks_room, claims: claims.unwrap_or_default() })
+        Some(Unhealthy { manifest, since, lacks_room, spares, claims: claims.unwrap_or_default() })
     }
 }

@@ -36,7 +36,7 @@ const AFTER: Duration = Duration::from_millis(100);
 /// How long a writer waits for one answer before it asks the next replica.
 const PATIENCE: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(2);
-/// A write that nobody acknowledged by then has failed.
+/// A write that no replica acknowledged by then has failed.
 const FAILED: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -149,7 +149,7 @@ async fn trial(replicas: &mut Replicas, net: &Arc<Net>, fault: Fault, number: us
         Fault::Handover => process.signal("TERM").await?,
         Fault::Partition => net.cut(leader),
     }
-    timeout(FAILED, newest.wait_for(|(_, by)| *by != leader)).await.context("nobody acknowledged a write")??;
+    timeout(FAILED, newest.wait_for(|(_, by)| *by != leader)).await.context("no replica acknowledged a write")??;
     tokio::time::sleep(AFTER).await;
     stop.store(true, Ordering::Relaxed);
     let mut all = Record::default();

@@ -133,7 +133,7 @@ async fn hear(hub: &Hub, objects: usize, watchers: usize) -> anyhow::Result<Row>
                     continue;
                 };
                 if event["object"]["metadata"]["name"] == "app-00000" {
-                    sender.send((label.to_owned(), at)).map_err(|_| anyhow!("nobody listens"))?;
+                    sender.send((label.to_owned(), at)).map_err(|_| anyhow!("the benchmark has ended"))?;
                 }
             }
             anyhow::Ok(())

@@ -202,7 +202,7 @@ async fn next(appeared: &mut mpsc::UnboundedReceiver<Appeared>) -> anyhow::Resul
     appeared.recv().await.context("all watches on the members ended")
 }
 
-/// Tells of each Deployment that appears, until nobody listens. One that reaches this process late is counted late, on
+/// Tells of each Deployment that appears, until the benchmark has ended. One that reaches this process late is counted late, on
 /// either way alike.
 async fn watch(client: Client, sender: mpsc::UnboundedSender<Appeared>) -> anyhow::Result<()> {
     const ADDED: &str = r#"{"type":"ADDED""#;

@@ -44,7 +44,7 @@ struct Notes {
     preempted: BTreeMap<String, String>,
 }
 
-/// Between two statuses of an Application: a thousand reports cost a few writes, and whoever looks sees no delay. The
+/// Between two statuses of an Application: a thousand reports cost a few writes, and users notice no delay. The
 /// more Applications wait for theirs, the longer each does, so that a burst is delivered before it is told of.
 const PACE_MS: u64 = 200;
 const PACE_MS_PER_ROW: u64 = 1;
@@ -188,7 +188,7 @@ impl Controller {
     }
 
     /// Of a placement that may or may not be stored and its successor only one will be, so the room of the one is free for
-    /// the other, and for nobody else.
+    /// the other, and for no other Application.
     fn settle_application(&mut self, now: Now, uid: &Uid, decide: bool, judged: bool) -> Losses {
         let doubt = self.reservations.take_doubt(uid);
         if doubt.is_some() {

@@ -157,7 +157,7 @@ impl Controller {
         *known = due.min(*known);
     }
 
-    /// A Cluster came, went or changed; wakes whom a change concerns. One that came or went is told of to everybody.
+    /// A Cluster came, went or changed; wakes the Applications concerned, and all of them if it came or went.
     pub(super) fn on_cluster(&mut self, now: Now, uid: &Uid) -> bool {
         let Some(stored) = self.index.clusters.get(uid).cloned() else {
             self.brake.forget(uid);
@@ -249,7 +249,7 @@ impl Controller {
         }
     }
 
-    /// Whether nobody waits for what runs there: its Cluster is gone, orphans it, or is to be forgotten.
+    /// Whether nothing waits for what runs there: its Cluster is gone, orphans it, or is to be forgotten.
     pub(super) fn is_dropped(&self, uid: &Uid) -> bool {
         let Some(stored) = self.index.clusters.get(uid) else { return true };
         let metadata = &stored.view.metadata;
@@ -354,7 +354,7 @@ impl Controller {
         let known = view.status.conditions.get(READY);
         let ready = match view.metadata.annotations.get(FROZEN) {
             Some(since) => Some((Truth::False, "IdentityFrozen", frozen(&view.metadata.name, since))),
-            // An outage is written once, as it was seen first, whoever leads.
+            // An outage is written once, as it was seen first, whichever replica leads.
             None => {
                 member.liveness.ready(member.state).filter(|(_, reason, _)| known.is_none_or(|it| it.reason != *reason))
             }

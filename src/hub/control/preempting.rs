@@ -392,7 +392,7 @@ impl Controller {
     }
 
     /// Whether a workload would run in another cluster if it had to leave this one: the room there is then promised to
-    /// it. What may have data does not move for others.
+    /// it.
     fn has_room_elsewhere(
         &self,
         now: Now,
@@ -409,8 +409,7 @@ impl Controller {
         let leaving: Vec<&RenderedComponent> =
             problem.components.iter().filter(|component| leaving(&component.name)).collect();
         let fleet = moves.fleet.get_or_insert_with(|| self.fleet.clone());
-        if leaving.iter().any(|component| component.may_have_data()) || !could_run_elsewhere(fleet, candidate, &leaving)
-        {
+        if !could_run_elsewhere(fleet, candidate, &leaving) {
             return false;
         }
         moves.number += 1;
@@ -433,6 +432,8 @@ impl Controller {
         let written = written.filter(|(name, _)| *name == row.revision).map(|(_, revision)| revision);
         let known = || self.index.snapshot(&metadata.uid, &row.revision).map(|snapshot| &snapshot.revision);
         let Some(revision) = written.or_else(known) else { return Vec::new() };
+        let has_data =
+            |name: &String| revision.components.iter().any(|known| known.name == *name && known.may_have_data());
         let report = self.index.report(&metadata.uid, &row.cluster);
         let candidate = |divisible: bool| PreemptionCandidate {
             application: metadata.object_name(),
@@ -470,6 +471,8 @@ impl Controller {
             }
         }
         candidates.push(whole);
+        // What may have data does not move for others: it would start elsewhere without its data.
+        candidates.retain(|candidate| !candidate.components.iter().any(|(name, _)| has_data(name)));
         candidates.retain(|candidate| candidate.pods.iter().any(|(_, number)| *number > 0));
         candidates
     }

@@ -92,15 +92,29 @@ fn what_was_there_before_the_edit_replaces_nothing() {
     assert_eq!(rig.member.deletes, [deployment("next")], "web does not run, and is older than this edit");
 }
 
+/// Conditions of a Deployment whose pods a quota refuses.
+fn quota() -> Value {
+    json!([{"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate", "message":
+        "pods \"new\" is forbidden: exceeded quota: team, requested: pods=1, used: pods=1, limited: pods=1"}])
+}
+
+#[test]
+fn rule_03_an_old_workload_stops_making_room_if_no_new_pod_starts() {
+    let four = |name: &str| [("web", made(name, json!({"replicas": 4})))];
+    let (mut rig, _) = edited(&four("old"), &four("new"), &["new"]);
+    rig.touch(&deployment("new"), |live| live["status"]["conditions"] = quota());
+    rig.pass(300_000);
+    assert_eq!(rig.member.deletes, []);
+    rig.touch(&deployment("old"), |live| assert_eq!(live["spec"]["replicas"], 2));
+}
+
 #[test]
 fn an_old_workload_goes_at_once_if_the_new_one_cannot_run_beside_it() {
-    let quota = json!([{"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate", "message":
-        "pods \"new\" is forbidden: exceeded quota: team, requested: pods=1, used: pods=1, limited: pods=1"}]);
     let plain = |name: &str| made(name, json!({}));
     for (name, old, new, conditions, expected) in [
         ("both use one volume", with_claim("old", "data"), with_claim("new", "data"), None, true),
         ("each has a volume", with_claim("old", "one"), with_claim("new", "two"), None, false),
-        ("no room for both", plain("old"), plain("new"), Some(quota), true),
+        ("no room for both", plain("old"), plain("new"), Some(quota()), true),
         ("Recreate", made("old", json!({"strategy": {"type": "Recreate"}})), plain("new"), None, true),
         ("scaled to zero", made("old", json!({"replicas": 0})), plain("new"), None, true),
     ] {

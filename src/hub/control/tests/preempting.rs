@@ -377,29 +377,37 @@ fn who_asks_is_told_who_would_leave() {
     assert_eq!(told["victims"], victims);
 }
 
-/// `low` is a StatefulSet in `eu`, and `us` has room for it. `high` needs the room in `eu`.
+/// `low` has data in `eu`, and `us` has room for it. `high` needs the room in `eu`.
 #[test]
 fn what_may_have_data_does_not_move_for_others() {
-    let mut world = World::with(&[("eu", 10)]);
-    class(&mut world, "high", 100);
-    let low = world.apply("low", 8, json!([]));
-    let pod = json!({"containers": [{"image": "postgres", "resources": {"requests": {"cpu": "100m"}}}]});
-    let database = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "low"},
-        "spec": {"replicas": 8, "serviceName": "low", "template": {"spec": pod}}});
-    world.edit(&APPLICATION, "default", "low", |application| {
-        application["spec"]["components"] =
-            json!([{"name": "low", "type": "k8s-objects", "properties": {"objects": [database]}}]);
-    });
-    world.settle();
-    world.join("us", 10);
-    world.apply(
-        "high",
-        10,
-        json!([{"name": "p", "type": "placement",
+    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "made-by-hand"}}]);
+    for (kind, volumes, policies) in [
+        ("StatefulSet", json!([]), json!([])),
+        ("StatefulSet", json!([]), super::world::divided()),
+        ("Deployment", claim, json!([])),
+    ] {
+        let mut world = World::with(&[("eu", 10)]);
+        class(&mut world, "high", 100);
+        let low = world.apply("low", 8, policies.clone());
+        let pod = json!({"volumes": volumes,
+            "containers": [{"image": "postgres", "resources": {"requests": {"cpu": "100m"}}}]});
+        let database = json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "low"},
+        "spec": {"replicas": 8, "template": {"spec": pod}}});
+        world.edit(&APPLICATION, "default", "low", |application| {
+            application["spec"]["components"] =
+                json!([{"name": "low", "type": "k8s-objects", "properties": {"objects": [database]}}]);
+        });
+        world.settle();
+        world.join("us", 10);
+        world.apply(
+            "high",
+            10,
+            json!([{"name": "p", "type": "placement",
         "properties": {"mode": "Divided", "priorityClassName": "high", "clusters": ["eu"]}}]),
-    );
-    world.pass(400_000);
-    assert_eq!(world.shares(&low), [("eu".to_owned(), 8)].into());
+        );
+        world.pass(400_000);
+        assert_eq!(world.shares(&low), [("eu".to_owned(), 8)].into(), "{kind} {policies}");
+    }
 }
 
 /// `low` runs whole in `eu` without a policy; `high` needs the room there.
