@@ -29,4 +29,5 @@ mod runs;
 mod selection;
 mod spreading;
 mod stories;
+mod transitions;
 mod world;

@@ -518,10 +518,15 @@ impl Agent {
         }
     }
 
-    fn measure(&self) -> Sketch {
+    /// What its pods request, in thousandths of a core.
+    pub fn used(&self) -> i64 {
         let asks = |object: &ObjectRef| self.asks.get(object).copied().unwrap_or(REQUEST);
         let pods = self.objects.iter().map(|(object, (_, replicas))| i64::from(*replicas) * asks(object));
-        let used = pods.sum::<i64>() + self.ending * REQUEST;
+        pods.sum::<i64>() + self.ending * REQUEST
+    }
+
+    fn measure(&self) -> Sketch {
+        let used = self.used();
         let free = Resources::of([(CPU, self.room * REQUEST - used), (PODS, 1000)]);
         let allocatable = Resources::of([(CPU, self.room * REQUEST), (PODS, 1000)]);
         let shapes = vec![Shape { count: 1, free: free.clone(), ..Shape::default() }];
