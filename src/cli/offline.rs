@@ -16,13 +16,14 @@ use crate::{
             Fleet, Neighbour, Neighbours, Profile, Profiles,
             neighbours::{affinity_of, matters},
         },
-        render::render,
+        render,
         schedule::{Last, Problem, Running},
         whatif::drill::Tenant,
     },
     model::{
         Application, Cluster, Grant, ObjectName, Placement, Policy, Uid,
         application::Named,
+        failover::FleetPolicy,
         placement::{Row, Share},
         priority::PriorityClasses,
         revision::RenderedComponent,
@@ -50,6 +51,7 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
     let mut classes = PriorityClasses::default();
     let mut profiles = Profiles::default();
     let mut grants = Vec::new();
+    let mut fleet_policy = FleetPolicy::default();
     let mut names = BTreeSet::new();
     for document in input::documents(path)? {
         let name = document["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -63,6 +65,11 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
             }
             Some("PlacementProfile") if !name.is_empty() => profiles.insert(&name, Profile::of(&document["spec"])),
             Some("ClusterGrant") if !name.is_empty() => grants.push(Grant::of(&document)),
+            Some("FleetPolicy") => {
+                let policy = serde_json::from_value(document);
+                fleet_policy =
+                    policy.with_context(|| format!("the FleetPolicy in {} cannot be read", path.display()))?;
+            }
             Some("Cluster") if !name.is_empty() => {
                 if !names.insert(name.clone()) {
                     bail!("{} holds two clusters named {name:?}", path.display());
@@ -70,8 +77,8 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
                 clusters.push(cluster(path, name, document)?);
             }
             _ => bail!(
-                "{} holds an object that is no Cluster, Application, ClusterGrant, PlacementProfile or PriorityClass \
-                 with a name: kind {}",
+                "{} holds an object that is no Cluster, Application, ClusterGrant, FleetPolicy, PlacementProfile or \
+                 PriorityClass with a name: kind {}",
                 path.display(),
                 document["kind"]
             ),
@@ -86,8 +93,12 @@ pub fn read(path: &Path) -> anyhow::Result<Known> {
     let neighbours = |own: &Placed| known.neighbours(&own.name.namespace, &own.named, &own.problem.policies);
     let neighbours: Vec<Neighbours> = known.applications.iter().map(neighbours).collect();
     for (placed, neighbours) in known.applications.iter_mut().zip(neighbours) {
-        placed.problem =
-            Problem { neighbours, profiles: known.profiles.clone(), ..std::mem::take(&mut placed.problem) };
+        placed.problem = Problem {
+            neighbours,
+            failover_defaults: fleet_policy.spec.failover.clone(),
+            profiles: known.profiles.clone(),
+            ..std::mem::take(&mut placed.problem)
+        };
     }
     Ok(known)
 }
@@ -234,6 +245,5 @@ pub fn components(application: &Application) -> anyhow::Result<Vec<RenderedCompo
     let faults = |faults: Vec<crate::model::FieldError>| {
         anyhow::anyhow!(faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
     };
-    let rendered = render(application, "").map_err(faults)?;
-    Ok(rendered.components.into_iter().map(RenderedComponent::from).collect())
+    render::components(application).map_err(faults)
 }

@@ -9,7 +9,7 @@ use crate::flow::{
     whatif::{
         Hint,
         account::{Account, Chosen, Leaving, Refused},
-        drill::{Affected, Drill},
+        drill::{Affected, Drill, Need},
     },
 };
 
@@ -121,7 +121,7 @@ pub fn drill(told: &Drill) -> String {
     let mut table = lines(["NAMESPACE", "APPLICATION", "COMPONENT", "LOST", "NOT PLACED", "CHANGES", "WHY"]);
     let mut notes = Vec::new();
     for application in &told.applications {
-        let Affected { namespace, name, components, hints } = application;
+        let Affected { namespace, name, components, hints, .. } = application;
         for component in components {
             let moves = component.changes.iter().map(|to| format!("{}: {} → {}", to.cluster, to.from, to.to));
             let (lost, unplaced) = (component.lost.to_string(), component.unplaced.to_string());
@@ -143,8 +143,19 @@ pub fn drill(told: &Drill) -> String {
         total.short,
         total.down
     ));
+    notes.extend(told.need.iter().map(|it| format!("survive: this loss {}", need(it))));
+    notes.extend(
+        told.reserve.iter().map(|it| format!("reserve: the worst single loss is {}; it {}", it.loss, need(&it.need))),
+    );
     notes.extend(told.revision.map(|revision| format!("as of revision {revision}")));
     format!("{table}\n\n{}", notes.join("\n"))
+}
+
+fn need(Need { needed, lacking }: &Need) -> String {
+    match lacking.is_zero() {
+        true => format!("needs {needed} in other clusters, which is free"),
+        false => format!("needs {needed} in other clusters; there is no room for {lacking}"),
+    }
 }
 
 fn lines<const N: usize>(header: [&str; N]) -> Table {

@@ -22,6 +22,7 @@ use crate::{
         placement::{Claim, Hold, Row, Share, StandIn, Staying, Victim, by_reason},
         report::{ObjectReport, ObjectState, WAITS_FOR_REPLACEMENT},
         revision::Revision,
+        survival::{Risk, SURVIVAL_AT_RISK},
     },
 };
 
@@ -74,6 +75,8 @@ pub struct Facts<'a> {
     pub class: Option<&'a str>,
     /// Names of clusters whose removals wait for a user's confirmation.
     pub held: &'a BTreeSet<String>,
+    /// What the last survival check means for the condition [`SURVIVAL_AT_RISK`].
+    pub risk: &'a Risk,
     /// `spec.failover` of the FleetPolicy.
     pub failover_defaults: &'a FailoverPolicy,
 }
@@ -425,8 +428,12 @@ fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Condition
         let clusters: Vec<&str> = facts.held.iter().map(String::as_str).collect();
         set(AWAITING_CONFIRMATION, (Truth::True, "TooManyRemovals", awaiting_confirmation(&clusters)));
     }
+    if let Risk::Found { reason, message } = facts.risk {
+        set(SURVIVAL_AT_RISK, (Truth::True, reason, message.clone()));
+    }
     // Some conditions exist only while they are true.
     conditions.0.retain(|condition| match condition.type_.as_str() {
+        SURVIVAL_AT_RISK => *facts.risk != Risk::Absent,
         "PluginFailed" => facts.plugin.is_some(),
         "PriorityClassMissing" => facts.class.is_some(),
         AWAITING_CONFIRMATION => !facts.held.is_empty(),

@@ -49,7 +49,7 @@ use self::{
     },
     auth::{Audit, Tokens},
     control::Beats,
-    desk::{Post, Questions, Reception},
+    desk::{Post, Questions, Reception, Survivals},
     join::Joining,
     listen::{Services, Tls},
     metrics::Metrics,
@@ -140,6 +140,7 @@ impl Hub {
         let leading = control::run(store.clone(), settings, leadership.clone(), reception.clone(), stop.clone());
         tasks.spawn(named("control", leading));
         let beats = Beats::default();
+        let survivals = Survivals::default();
         let (post, ends, rulings) = desk::post::post();
         let questions = Questions {
             replica: replica.as_ref().map_or(ALONE, |running| running.replica.id()),
@@ -153,6 +154,7 @@ impl Hub {
             reception,
             doors: questions.doors.clone(),
             beats: beats.clone(),
+            survivals: survivals.clone(),
             stop: stop.clone(),
         };
         tasks.spawn(async move {
@@ -183,7 +185,7 @@ impl Hub {
             views,
             group: replica.as_ref().map(|running| running.view.clone() as _),
             questions: Some(questions),
-            overlays: overlays(&beats, replica.as_deref()),
+            overlays: overlays(&beats, survivals, replica.as_deref()),
             admissions: [
                 (kinds::APPLICATION.gvk.clone(), Admit { faults: flow::admit::admit, warnings: flow::admit::warnings }),
                 (
@@ -338,9 +340,14 @@ fn views(slices: &Slices) -> BTreeMap<GroupVersionKind, Arc<dyn View>> {
     views
 }
 
-fn overlays(beats: &Beats, replica: Option<&replica::Running>) -> BTreeMap<GroupVersionKind, Arc<dyn Overlay>> {
+fn overlays(
+    beats: &Beats,
+    survivals: Survivals,
+    replica: Option<&replica::Running>,
+) -> BTreeMap<GroupVersionKind, Arc<dyn Overlay>> {
     let mut overlays: BTreeMap<_, Arc<dyn Overlay>> = BTreeMap::new();
     overlays.insert(kinds::CLUSTER.gvk.clone(), Arc::new(beats.clone()));
+    overlays.insert(kinds::APPLICATION.gvk.clone(), Arc::new(survivals));
     if let Some(running) = replica {
         overlays.insert(kinds::REPLICA.gvk.clone(), running.view.clone());
     }
@@ -415,6 +422,17 @@ impl Overlay for Beats {
     fn apply(&self, cluster: &Uid, object: &mut Value) {
         if let (Some(at), Some(status)) = (self.last(cluster), object["status"].as_object_mut()) {
             status.insert("lastBeat".into(), json!(at));
+        }
+    }
+}
+
+impl Overlay for Survivals {
+    /// A result from before the last edit is not shown (rule 15).
+    fn apply(&self, application: &Uid, object: &mut Value) {
+        let current =
+            self.get(application).filter(|known| object["metadata"]["generation"] == known.observed_generation);
+        if let (Some(survival), Some(status)) = (current, object.get_mut("status").and_then(Value::as_object_mut)) {
+            status.insert("survives".into(), json!(survival));
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::model::{
     cluster::AWAITING_CONFIRMATION,
     failover::FailoverRequest,
     object::{FieldErrorKind::Invalid, Metadata},
+    text::cut,
 };
 
 /// Held by an Application until its works are gone from every cluster.
@@ -91,6 +92,13 @@ pub fn application() -> Kind {
                 description: "Clusters that run the Application.",
                 priority: 0,
                 cell: clusters,
+            },
+            Column {
+                name: "Survives",
+                type_: ColumnType::Checked,
+                description: "Where the Application would run after the loss of any one of its clusters, or why it would not.",
+                priority: 0,
+                cell: survives,
             },
             Column {
                 name: "Placement",
@@ -442,6 +450,16 @@ fn status() -> Schema {
         ("workflow", Schema::free_form()),
         ("policy", Schema::any()),
         (
+            "survives",
+            Schema::object([
+                ("status", text().choices(["True", "False", "Unknown"])),
+                ("message", text()),
+                ("checkedAt", Schema::time()),
+                ("observedGeneration", Schema::integer()),
+            ])
+            .describe("Whether the Application would survive the loss of a cluster. Not in lists and watches."),
+        ),
+        (
             "serviceCounts",
             Schema::object([("healthy", Schema::integer()), ("total", Schema::integer())])
                 .open()
@@ -492,6 +510,20 @@ fn healthy(app: &Value) -> Value {
     let (total, healthy) = services(app)
         .fold((0, 0), |(total, healthy), service| (total + 1, healthy + usize::from(service["healthy"] == true)));
     if total == 0 { Value::Null } else { format!("{healthy}/{total}").into() }
+}
+
+/// `status.survives` has the whole message.
+const SURVIVES_BYTES_MAX: usize = 64;
+
+fn survives(app: &Value) -> Value {
+    let survives = &app["status"]["survives"];
+    let message = cut(survives["message"].as_str().unwrap_or_default().to_owned(), SURVIVES_BYTES_MAX);
+    match survives["status"].as_str() {
+        None => Value::Null,
+        Some("True") => Value::Array(vec![message.into(), survives["checkedAt"].clone()]),
+        Some("False") => format!("no: {message}").into(),
+        Some(_) => format!("unknown: {message}").into(),
+    }
 }
 
 fn clusters(app: &Value) -> Value {

@@ -203,6 +203,8 @@ pub enum ColumnType {
     Integer,
     /// The cell is a time stamp; shown as an age.
     Date,
+    /// The cell is a text, or a pair of a text and the time stamp of its check; that is shown as an age.
+    Checked,
 }
 
 /// What is particular to a kind on a write. All pure; `origin` says what a request brings along.
@@ -274,7 +276,7 @@ impl Verb {
 impl ColumnType {
     pub fn name(self) -> &'static str {
         match self {
-            Self::String => "string",
+            Self::String | Self::Checked => "string",
             Self::Integer => "integer",
             Self::Date => "date",
         }

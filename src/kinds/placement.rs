@@ -118,6 +118,8 @@ pub fn drill_review() -> Kind {
         ("revision", Schema::integer().describe("Revision of the store that the answer is based on.")),
         ("lost", Schema::array(Schema::string())),
         ("total", Schema::map(Schema::integer())),
+        ("need", Schema::free_form().describe("What the Applications with survive need and lack after this loss.")),
+        ("reserve", Schema::free_form().describe("The same for the worst single loss of the fleet.")),
         (
             "applications",
             Schema::array(Schema::free_form()).describe(

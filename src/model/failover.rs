@@ -88,10 +88,11 @@ impl FailoverPolicy {
 
     /// Takes each field that is not set from the defaults of the fleet.
     pub fn or(mut self, fleet: &Self) -> Self {
+        // An Application that turns failover off needs no reserve.
+        self.survive = self.survive.or(fleet.survive.filter(|_| self.mode != Some(FailoverMode::Never)));
         self.mode = self.mode.or(fleet.mode);
         self.after = self.after.or_else(|| fleet.after.clone());
         self.failback = self.failback.or(fleet.failback);
-        self.survive = self.survive.or(fleet.survive);
         self
     }
 

@@ -32,6 +32,7 @@ pub mod revision;
 pub mod run;
 pub mod selector;
 pub mod sketch;
+pub mod survival;
 pub mod text;
 pub mod time;
 pub mod token;

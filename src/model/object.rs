@@ -124,6 +124,11 @@ impl ObjectRef {
         self.gvk.group == other.gvk.group && self.gvk.kind == other.gvk.kind && self.name == other.name
     }
 
+    /// `Secret db`: for messages in which the namespace is known.
+    pub fn kind_and_name(&self) -> String {
+        format!("{} {}", self.gvk.kind, self.name.name)
+    }
+
     /// Of a whole object; `None` where apiVersion, kind or metadata.name is missing.
     pub fn of(object: &Value) -> Option<Self> {
         let gvk = GroupVersionKind::of(object)?;

@@ -9,7 +9,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{cluster::Facts, digest::Digest, object::Uid, report::Report, sketch::Sketch, time::Timestamp, work::Work};
+use super::{
+    cluster::Facts,
+    digest::Digest,
+    object::Uid,
+    report::Report,
+    sketch::Sketch,
+    survival::{Preflight, PreflightResult},
+    time::Timestamp,
+    work::Work,
+};
 
 /// The protocol this binary speaks; one older minor is understood too.
 pub const PROTOCOL: u32 = 1;
@@ -26,6 +35,8 @@ pub enum ToHub {
     Facts(Facts),
     /// Sign of life; its time is the hub's receive time.
     Beat,
+    /// Answers [`ToAgent::Preflight`].
+    Preflight(PreflightResult),
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -86,6 +97,8 @@ pub enum ToAgent {
     Resume(ResumeToken),
     /// Answers a beat; a stream without them is dead.
     BeatAck,
+    /// Replaces a preflight that is not answered yet.
+    Preflight(Arc<Preflight>),
 }
 
 #[derive(Debug, Clone, PartialEq)]

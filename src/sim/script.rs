@@ -413,6 +413,7 @@ mod tests {
         a_port_is_free_when_the_old_service_is_gone
         what_runs_already_is_taken_over
         drift_is_repaired
+        a_missing_secret_is_found_before_the_loss
         a_restart_writes_nothing
         an_agent_back_within_the_grace_is_no_news
         a_restored_backup_removes_nothing

@@ -1,13 +1,17 @@
 //! What a replica tells the one that leads of the agents connected to it, and what comes back.
 
+use std::sync::Arc;
+
 use super::{
     Invalid, limits,
-    parts::{bounded, list, object_name, time, told_message, told_word, uid, word},
+    parts::{bounded, json, list, object_name, read, time, told_message, told_word, uid, word},
     proto,
 };
 use crate::model::{
-    About, Application, GroupVersionKind, Note, ObjectName, Report, Sketch, Timestamp, Uid, application::ClusterSet,
+    About, Application, GroupVersionKind, Note, ObjectName, Report, Sketch, Timestamp, Uid,
+    application::ClusterSet,
     cluster::Facts,
+    survival::{Preflight, PreflightResult, Survival},
 };
 
 /// `session` names an agent's stream within its replica, across the replica's restarts.
@@ -60,6 +64,7 @@ pub enum Fact {
     Beat,
     Facts(Box<Facts>),
     Sketch(Sketch),
+    Preflight(PreflightResult),
     /// Numbered, so that [`FromDesk::Settled`] can say which it is done with.
     Report {
         number: u64,
@@ -79,6 +84,13 @@ pub enum FromDesk {
     },
     /// When clusters were last heard of, by the leader's clock.
     Beats(Vec<(Uid, Timestamp)>),
+    /// For the agent of this stream.
+    Preflight {
+        session: u64,
+        preflight: Arc<Preflight>,
+    },
+    /// Results of survival checks, by Application.
+    Survivals(Vec<(Uid, Survival)>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,19 +148,6 @@ impl TryFrom<proto::DeskQuestion> for Question {
         };
         Ok(Self { least: value.least, asked })
     }
-}
-
-fn json(value: &impl serde::Serialize) -> bytes::Bytes {
-    // Maps with text for keys always are JSON.
-    serde_json::to_vec(value).unwrap_or_default().into()
-}
-
-fn read<T: serde::de::DeserializeOwned>(
-    bytes: &[u8],
-    field: &'static str,
-    expected: &'static str,
-) -> Result<T, Invalid> {
-    serde_json::from_slice(bytes).map_err(|_| Invalid::Malformed { field, expected })
 }
 
 impl From<&ToDesk> for proto::ToDesk {
@@ -227,6 +226,7 @@ impl From<&Fact> for proto::desk_said::Fact {
         match fact {
             Fact::Beat => Self::Beat(proto::Beat {}),
             Fact::Facts(facts) => Self::Facts(facts.as_ref().into()),
+            Fact::Preflight(result) => Self::Preflight(result.into()),
             Fact::Sketch(sketch) => Self::Sketch(sketch.into()),
             Fact::Report { number, report } => {
                 Self::Report(proto::DeskReport { number: *number, report: Some(report.as_ref().into()) })
@@ -243,6 +243,7 @@ impl TryFrom<proto::desk_said::Fact> for Fact {
         Ok(match fact {
             Wire::Beat(proto::Beat {}) => Self::Beat,
             Wire::Facts(facts) => Self::Facts(Box::new(facts.try_into()?)),
+            Wire::Preflight(result) => Self::Preflight(result.try_into()?),
             Wire::Sketch(sketch) => Self::Sketch(sketch.into()),
             Wire::Report(numbered) => {
                 let report = numbered.report.ok_or(Invalid::Missing("report"))?;
@@ -288,8 +289,14 @@ impl TryFrom<proto::DeskNote> for Note {
 
 impl From<&FromDesk> for proto::FromDesk {
     fn from(value: &FromDesk) -> Self {
-        use proto::from_desk::Message;
+        use proto::from_desk::{Addition, Message};
+        let added = |addition| Self { message: Some(Message::Beats(Default::default())), addition: Some(addition) };
         let message = match value {
+            FromDesk::Preflight { session, preflight } => {
+                let preflight = Some(preflight.as_ref().into());
+                return added(Addition::Preflight(proto::DeskPreflight { session: *session, preflight }));
+            }
+            FromDesk::Survivals(survivals) => return added(Addition::Survivals(json(survivals))),
             FromDesk::Ruling { session, ruling } => {
                 let ruling = match ruling {
                     Ruling::Granted => proto::Ruling::Granted,
@@ -307,7 +314,7 @@ impl From<&FromDesk> for proto::FromDesk {
                 Message::Beats(proto::DeskBeats { beats: beats.iter().map(beat).collect() })
             }
         };
-        Self { message: Some(message) }
+        Self { message: Some(message), addition: None }
     }
 }
 
@@ -315,7 +322,17 @@ impl TryFrom<proto::FromDesk> for FromDesk {
     type Error = Invalid;
 
     fn try_from(value: proto::FromDesk) -> Result<Self, Invalid> {
-        use proto::from_desk::Message;
+        use proto::from_desk::{Addition, Message};
+        match value.addition {
+            Some(Addition::Preflight(proto::DeskPreflight { session, preflight })) => {
+                let preflight = Arc::new(preflight.ok_or(Invalid::Missing("preflight"))?.try_into()?);
+                return Ok(Self::Preflight { session, preflight });
+            }
+            Some(Addition::Survivals(bytes)) => {
+                return read(&bytes, "survivals", "a list of results").map(Self::Survivals);
+            }
+            None => {}
+        }
         Ok(match value.message.ok_or(Invalid::Missing("message"))? {
             Message::Ruling(ruled) => {
                 let ruling = match proto::Ruling::try_from(ruled.ruling) {

@@ -13,6 +13,7 @@ mod join;
 pub mod limits;
 mod parts;
 pub mod plugin;
+mod preflight;
 mod run;
 mod sketch;
 #[cfg(test)]

@@ -38,6 +38,9 @@ pub const BEATS_MAX: usize = 20_000;
 /// Heartbeats in one message between replicas: each may bring the words of an API server.
 pub const HEARTBEATS_MAX: usize = 4_000;
 
+/// Results of survival checks in one message between replicas.
+pub const SURVIVALS_MAX: usize = 1_000;
+
 /// What the leader answers a replica, and the largest thing there is: a reason for each of ten thousand clusters and each
 /// component.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;

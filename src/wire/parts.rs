@@ -158,3 +158,16 @@ pub fn labels(labels: HashMap<String, String>) -> Result<BTreeMap<String, String
     };
     labels.into_iter().map(label).collect()
 }
+
+pub fn json(value: &impl serde::Serialize) -> Bytes {
+    // Maps with text for keys always are JSON.
+    serde_json::to_vec(value).unwrap_or_default().into()
+}
+
+pub fn read<T: serde::de::DeserializeOwned>(
+    bytes: &[u8],
+    field: &'static str,
+    expected: &'static str,
+) -> Result<T, Invalid> {
+    serde_json::from_slice(bytes).map_err(|_| Invalid::Malformed { field, expected })
+}

@@ -38,6 +38,7 @@ impl From<&ToAgent> for proto::ToAgent {
                 Message::Release(proto::Release { application: application.0.clone(), generation: *generation })
             }
             ToAgent::Resume(token) => Message::Resume(token.into()),
+            ToAgent::Preflight(preflight) => Message::Preflight(preflight.as_ref().into()),
             ToAgent::BeatAck => Message::BeatAck(proto::BeatAck {}),
         };
         Self { message: Some(message) }
@@ -63,6 +64,7 @@ impl TryFrom<proto::ToAgent> for ToAgent {
                 generation: release.generation,
             },
             Message::Resume(token) => Self::Resume(token.try_into()?),
+            Message::Preflight(preflight) => Self::Preflight(Arc::new(preflight.try_into()?)),
             Message::BeatAck(proto::BeatAck {}) => Self::BeatAck,
         })
     }

@@ -30,6 +30,7 @@ impl From<&ToHub> for proto::ToHub {
             ToHub::Report(report) => Message::Report(report.as_ref().into()),
             ToHub::Sketch(sketch) => Message::Sketch(sketch.into()),
             ToHub::Facts(facts) => Message::Facts(facts.into()),
+            ToHub::Preflight(result) => Message::Preflight(result.into()),
             ToHub::Beat => Message::Beat(proto::Beat {}),
         };
         Self { message: Some(message) }
@@ -51,6 +52,7 @@ impl TryFrom<proto::ToHub> for ToHub {
             Message::Report(report) => Self::Report(Box::new(report.try_into()?)),
             Message::Sketch(sketch) => Self::Sketch(sketch.into()),
             Message::Facts(facts) => Self::Facts(facts.try_into()?),
+            Message::Preflight(result) => Self::Preflight(result.try_into()?),
             Message::Beat(proto::Beat {}) => Self::Beat,
         })
     }

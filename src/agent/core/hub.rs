@@ -8,6 +8,7 @@ use super::{
     Core, Effect, Link, Standing, Told, Uptime, Wrote, brake,
     holding::Holding,
     intake::{self, HeldLine, Judgement, Offer, Stage},
+    preflight::Checking,
 };
 use crate::{
     agent::ledger::{Entry, Write},
@@ -15,6 +16,7 @@ use crate::{
         Digest, Now, Report, Sketch, Uid, Work,
         protocol::{Hello, LedgerLine, PROTOCOL, PROTOCOL_MIN, REVOKED, Refuse, ToAgent, ToHub, Welcome},
         report::Refused,
+        survival::PREFLIGHT_FEATURE,
     },
     wire::limits::{FETCH_MAX, LEDGER_LINES_MAX, SILENCE_MS_MAX},
 };
@@ -70,7 +72,7 @@ impl Core {
         let hello = Hello {
             protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL,
-            features: Vec::new(),
+            features: vec![PREFLIGHT_FEATURE.to_owned()],
             session_epoch: self.session.epoch,
             instance: self.config.instance.clone(),
             incarnation: self.session.incarnation.clone().filter(|_| !self.is_empty()),
@@ -95,6 +97,7 @@ impl Core {
         self.offers.retain(|_, offer| offer.stage != Stage::Fetching);
         self.outbox.under_way = 0;
         self.outbox.fetch.clear();
+        (self.checking, self.outbox.preflight) = (None, None);
         self.outbox.told.clear();
         self.outbox.reports.clear();
     }
@@ -126,6 +129,11 @@ impl Core {
             ToAgent::Resume(token) => {
                 self.session.resume = Some(token);
                 self.caught_up();
+            }
+            // Under a hub of another incarnation the agent writes nothing, not even a namespace (rule 9).
+            ToAgent::Preflight(preflight) => {
+                let is_ours = matches!(&self.link, Link::Open(standing) if !standing.foreign);
+                self.checking = is_ours.then(|| Checking::new(preflight));
             }
             ToAgent::BeatAck => {}
         }
@@ -462,6 +470,9 @@ impl Core {
             self.say_sketch(effects);
         }
         self.say_reports(now, effects);
+        if let Some(result) = self.outbox.preflight.take_if(|_| self.outbox.under_way < UNDER_WAY_MAX) {
+            self.send(ToHub::Preflight(result), effects);
+        }
     }
 
     fn say_sketch(&mut self, effects: &mut Vec<Effect>) {

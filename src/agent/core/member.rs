@@ -42,6 +42,8 @@ enum Turn {
 #[derive(Debug)]
 pub(super) enum Doing {
     Namespace(String),
+    /// A step of a preflight.
+    Preflight,
     Look {
         application: Uid,
         object: ObjectRef,
@@ -340,6 +342,11 @@ impl Core {
     pub(super) fn answered(&mut self, now: Now, id: u64, answer: Answer) {
         let Some(doing) = self.calls.remove(&id) else { return };
         match (doing, answer) {
+            (Doing::Preflight, answer) => {
+                if let Some(checking) = &mut self.checking {
+                    checking.answered(now, answer);
+                }
+            }
             (Doing::Namespace(name), Answer::Namespace(result)) => self.namespace_answered(now, &name, result),
             (Doing::Look { application, object }, Answer::Got(result)) => {
                 self.idle(&application, &object);

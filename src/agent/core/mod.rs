@@ -28,6 +28,7 @@ use crate::{
         cluster::Facts,
         protocol::{ToAgent, ToHub, Welcome},
         report::Refused,
+        survival::PreflightResult,
         work::Manifest,
     },
 };
@@ -43,6 +44,7 @@ mod names;
 mod order;
 mod orphans;
 pub mod pace;
+mod preflight;
 mod replacing;
 mod runs;
 #[cfg(test)]
@@ -57,6 +59,7 @@ use intake::{Blobs, Offer};
 use names::Names;
 use orphans::Orphans;
 use pace::{Backoff, Budget, Jitter, Ready, Repairs};
+use preflight::Checking;
 use uptime::Uptime;
 
 /// What the core is told.
@@ -232,6 +235,7 @@ pub struct Core {
     /// Why the member's API server does not answer; empty while it does.
     api_fault: String,
     orphans: Orphans,
+    checking: Option<Checking>,
     uptime: Uptime,
     outbox: Outbox,
     calls: BTreeMap<u64, member::Doing>,
@@ -292,6 +296,7 @@ struct Outbox {
     under_way: usize,
     facts: bool,
     fetch: BTreeSet<Digest>,
+    preflight: Option<PreflightResult>,
     /// Works whose report may have changed, and when it is due.
     reports: BTreeMap<Uid, u64>,
     /// The report that this stream took last.
@@ -357,6 +362,7 @@ impl Core {
             facts: None,
             api_fault: String::new(),
             orphans: Orphans::default(),
+            checking: None,
             uptime: Uptime::default(),
             outbox: Outbox::default(),
             calls: BTreeMap::new(),
@@ -410,7 +416,8 @@ impl Core {
             intake::Stage::Fetching | intake::Stage::Writing => None,
         });
         let own = [self.save_at_ms, self.budget_at_ms, self.orphans.count_at_ms, self.link_wake_at()];
-        own.into_iter().chain([works]).flatten().chain(offers).min()
+        let preflight = self.checking.as_ref().and_then(|checking| checking.pause_until_ms);
+        own.into_iter().chain([works, preflight]).flatten().chain(offers).min()
     }
 
     /// How many works the ledger holds.
@@ -429,6 +436,7 @@ impl Core {
         }
         self.retry_offers(now, effects);
         self.act(now, effects);
+        self.check(now, effects);
         if self.save_at_ms.is_some_and(|at| at <= now.monotonic_ms) {
             self.save(now, effects);
         }

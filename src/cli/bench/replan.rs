@@ -21,7 +21,10 @@ use crate::{
     flow::{
         eligibility::Fleet,
         schedule::{Problem, Reasons},
-        whatif::drill::{self, Component, Replanned, Tenant},
+        whatif::{
+            drill::{self, Component, Replanned, Tenant},
+            replan::Replan,
+        },
     },
     model::{
         Demand, Timestamp, Uid,
@@ -96,14 +99,15 @@ impl Sums {
         let lost = BTreeSet::from([lost]);
         let now = Timestamp::from_seconds(0);
         let begin = Instant::now();
-        let replanned = drill::replan(&mut copy, now, &lost, tenants);
+        let mut replan = Replan::begin(&mut copy, now, lost.clone());
+        let replanned = drill::replan(&mut copy, &mut replan, tenants);
         self.times.push(begin.elapsed());
         self.affected += replanned.len();
         let mut gone = Vec::new();
-        for Replanned { tenant, solution } in &replanned {
+        for Replanned { tenant, decided } in &replanned {
             let tenant = &tenants[*tenant];
             for component in tenant.problem.components.iter() {
-                let told: Component = drill::told(&copy, tenant, &component.name, &lost, solution);
+                let told: Component = drill::told(&copy, tenant, &component.name, &lost, &decided.solution);
                 self.lost += told.lost;
                 self.unplaced += told.unplaced;
                 self.moved += told.moved;

@@ -96,6 +96,11 @@ fn has_component(application: &Application, name: &str) -> bool {
 
 /// What holds for an Application and for the fleet, and no schema can say.
 fn check_values(failover: &Properties<'_>) {
+    if failover.value("mode").is_some_and(|mode| mode == "Never") && failover.has("survive") {
+        let detail =
+            "may not be set with mode Never, under which nothing runs elsewhere after a loss: remove one of the two";
+        failover.fault("survive", Invalid, detail);
+    }
     let after = failover.text("after").map(|after| parse_duration(after).map(|after| after.as_secs()));
     match after {
         Some(Err(why)) => failover.fault("after", Invalid, why),
@@ -138,6 +143,23 @@ mod tests {
         ] {
             let found = paths(crate::admit::admit(&new, Some(&old), &[]));
             assert!(matches!(&found[..], [path] if path.ends_with(field)), "{found:?} for {new}");
+        }
+    }
+
+    #[test]
+    fn never_with_survive_is_refused() {
+        for (mode, faults) in [("Never", 1), ("Automatic", 0), ("Observe", 0)] {
+            let failover = json!({"mode": mode, "survive": {"any": "cluster"}});
+            let fleet = json!({"metadata": {"name": "default"}, "spec": {"failover": failover}});
+            assert_eq!(paths(admit_fleet_policy(&fleet)), vec!["spec.failover.survive"; faults]);
+            let application = json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": {
+                "components": [{"name": "web", "type": "worker", "properties": {"image": "web"}}],
+                "policies": [{"type": "failover", "properties": failover}],
+            }});
+            assert_eq!(
+                paths(crate::admit::admit(&application, None, &[])),
+                vec!["spec.policies[0].properties.survive"; faults]
+            );
         }
     }
 

@@ -76,6 +76,11 @@ pub fn pod_spec(object: &Value) -> Option<&Value> {
     object.pointer(Pods::of(object)?.pointer)
 }
 
+/// The same, for a change.
+pub fn pod_spec_mut(object: &mut Value) -> Option<&mut Value> {
+    object.pointer_mut(Pods::of(object)?.pointer)
+}
+
 enum Counted {
     ByReplicas,
     UntilDone,

@@ -11,15 +11,15 @@
 use serde_json::Value;
 
 use crate::model::{
-    Application, Component, FieldError, Trait,
+    Application, Component, Digest, FieldError, ObjectRef, Trait,
     object::{FieldErrorKind, weight},
-    revision::{Rendered, RenderedObjects},
+    revision::{Rendered, RenderedComponent, RenderedManifest, RenderedObjects},
 };
 
-pub(super) use self::demand::has_replicas;
+pub(super) use self::demand::{has_replicas, pod_spec_mut};
 pub use self::{
     metadata::APPLICATION_LABEL,
-    references::{claims_of, pods_name},
+    references::{claims_of, needs, pods_name},
 };
 
 use self::{
@@ -193,6 +193,22 @@ fn unknown_type(noun: &str, name: &str, path: &str, known: &[&str], is_of_kubeve
         false => known::unknown(&noun, name, known),
     });
     FieldError::new(path, FieldErrorKind::NotSupported, detail)
+}
+
+/// A component with its objects named instead of listed; `address` gives the digest of each.
+pub fn described(component: RenderedObjects, mut address: impl FnMut(&Value) -> Digest) -> RenderedComponent {
+    let manifest = |object: &Value| {
+        let run = crate::runs::content(object);
+        Some(RenderedManifest { object: ObjectRef::of(object)?, blob: address(object), run })
+    };
+    let manifests = component.objects.iter().filter_map(manifest).collect();
+    RenderedComponent { manifests, ..component.into() }
+}
+
+/// The components of an Application that has no stored revision, for what-if questions. Fails as [`render`] does.
+pub fn components(application: &Application) -> Result<Vec<RenderedComponent>, Vec<FieldError>> {
+    let rendered = render(application, "")?.components.into_iter();
+    Ok(rendered.map(|component| described(component, Digest::of_json)).collect())
 }
 
 #[cfg(test)]

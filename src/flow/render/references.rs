@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::demand::pod_spec;
-use crate::model::{ObjectRef, revision::RenderedObjects};
+use crate::model::{GroupVersionKind, ObjectName, ObjectRef, revision::RenderedObjects, text::WORD_BYTES_MAX};
 
 /// Kind, namespace and name of an object of the core group.
 type Name = (&'static str, String, String);
@@ -56,37 +56,75 @@ pub fn claims_of(object: &Value) -> Vec<String> {
     claims.map(|(_, _, name)| name).collect()
 }
 
-/// Includes optional references: an object that the Application contains is meant to exist.
-fn named_by(object: &Value) -> BTreeSet<Name> {
-    let Some(spec) = pod_spec(object) else { return BTreeSet::new() };
-    let namespace = object.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or_default();
-    let mut names = BTreeSet::new();
-    let mut note = |kind: &'static str, name: Option<&Value>| {
-        if let Some(name) = name.and_then(Value::as_str) {
-            names.insert((kind, namespace.to_owned(), name.to_owned()));
+/// Objects without which this one does not work: what its pods reference, unless that is optional, and its storage,
+/// ingress, priority and runtime classes. Objects that Kubernetes creates in every namespace are left out.
+pub fn needs(object: &Value) -> BTreeSet<ObjectRef> {
+    let is_given =
+        |kind, name: &str| matches!((kind, name), ("ServiceAccount", "default") | ("ConfigMap", "kube-root-ca.crt"));
+    let mut needs = BTreeSet::new();
+    let mut need = |group: &str, kind: &str, namespace: &str, name: &str| {
+        // No object has a longer name; the dry run refuses the reference.
+        if (1..=WORD_BYTES_MAX).contains(&name.len()) {
+            needs.insert(ObjectRef {
+                gvk: GroupVersionKind::new(group, "v1", kind),
+                name: ObjectName::new(namespace, name),
+            });
         }
     };
-    note("ServiceAccount", spec.get("serviceAccountName").or_else(|| spec.get("serviceAccount")));
+    for ((kind, namespace, name), is_optional) in references(object) {
+        if !is_optional && !is_given(kind, &name) {
+            need("", kind, &namespace, &name);
+        }
+    }
+    let (spec, pod) = (&object["spec"], pod_spec(object).unwrap_or(&Value::Null));
+    let mut class = |group, kind, name: &Value| need(group, kind, "", name.as_str().unwrap_or_default());
+    class("networking.k8s.io", "IngressClass", &spec["ingressClassName"]);
+    class("scheduling.k8s.io", "PriorityClass", &pod["priorityClassName"]);
+    class("node.k8s.io", "RuntimeClass", &pod["runtimeClassName"]);
+    let ephemeral = items(pod, "volumes").map(|volume| &volume["ephemeral"]["volumeClaimTemplate"]);
+    for claim in ephemeral.chain(items(spec, "volumeClaimTemplates")).chain([object]) {
+        class("storage.k8s.io", "StorageClass", &claim["spec"]["storageClassName"]);
+    }
+    needs
+}
+
+/// Includes optional references: an object that the Application contains is meant to exist.
+fn named_by(object: &Value) -> BTreeSet<Name> {
+    references(object).into_iter().map(|(name, _)| name).collect()
+}
+
+/// Every reference of the pods, and whether it is optional.
+fn references(object: &Value) -> Vec<(Name, bool)> {
+    let Some(spec) = pod_spec(object) else { return Vec::new() };
+    let namespace = object.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or_default();
+    let mut names = Vec::new();
+    let mut note = |kind: &'static str, reference: &Value, field: &str| {
+        if let Some(name) = reference[field].as_str() {
+            names.push(((kind, namespace.to_owned(), name.to_owned()), reference["optional"] == true));
+        }
+    };
+    let account = if spec.get("serviceAccountName").is_some() { "serviceAccountName" } else { "serviceAccount" };
+    note("ServiceAccount", spec, account);
     for secret in items(spec, "imagePullSecrets") {
-        note("Secret", secret.get("name"));
+        note("Secret", secret, "name");
     }
     for container in ["initContainers", "containers"].into_iter().flat_map(|list| items(spec, list)) {
         for source in items(container, "envFrom") {
-            note("ConfigMap", source.pointer("/configMapRef/name"));
-            note("Secret", source.pointer("/secretRef/name"));
+            note("ConfigMap", &source["configMapRef"], "name");
+            note("Secret", &source["secretRef"], "name");
         }
         for variable in items(container, "env") {
-            note("ConfigMap", variable.pointer("/valueFrom/configMapKeyRef/name"));
-            note("Secret", variable.pointer("/valueFrom/secretKeyRef/name"));
+            note("ConfigMap", &variable["valueFrom"]["configMapKeyRef"], "name");
+            note("Secret", &variable["valueFrom"]["secretKeyRef"], "name");
         }
     }
     for volume in items(spec, "volumes") {
-        note("ConfigMap", volume.pointer("/configMap/name"));
-        note("Secret", volume.pointer("/secret/secretName"));
-        note("PersistentVolumeClaim", volume.pointer("/persistentVolumeClaim/claimName"));
-        for source in volume.get("projected").into_iter().flat_map(|projected| items(projected, "sources")) {
-            note("ConfigMap", source.pointer("/configMap/name"));
-            note("Secret", source.pointer("/secret/name"));
+        note("ConfigMap", &volume["configMap"], "name");
+        note("Secret", &volume["secret"], "secretName");
+        note("PersistentVolumeClaim", &volume["persistentVolumeClaim"], "claimName");
+        for source in items(&volume["projected"], "sources") {
+            note("ConfigMap", &source["configMap"], "name");
+            note("Secret", &source["secret"], "name");
         }
     }
     names
@@ -136,6 +174,24 @@ mod tests {
             resolve(&mut components);
             assert!(components[0].references.is_empty(), "{kind} by {spec}");
         }
+    }
+
+    #[test]
+    fn an_object_needs_its_classes_and_all_references_that_are_not_optional() {
+        let claim = |class: &str| json!({"spec": {"storageClassName": class}});
+        let pod = json!({
+            "serviceAccountName": "default", "priorityClassName": "high", "runtimeClassName": "kata",
+            "containers": [{"envFrom": [{"secretRef": {"name": "db"}}, {"secretRef": {"name": "x", "optional": true}}]}],
+            "volumes": [{"ephemeral": {"volumeClaimTemplate": claim("local")}}],
+        });
+        let stateful = json!({"template": {"spec": pod}, "volumeClaimTemplates": [claim("ssd"), claim("")]});
+        let named = |object| needs(&object).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        assert_eq!(
+            named(object("apps/v1", "StatefulSet", "db", stateful)),
+            "Secret shop/db, RuntimeClass kata, PriorityClass high, StorageClass local, StorageClass ssd"
+        );
+        let ingress = object("networking.k8s.io/v1", "Ingress", "web", json!({"ingressClassName": "nginx"}));
+        assert_eq!(named(ingress), "IngressClass nginx");
     }
 
     #[test]

@@ -148,6 +148,7 @@ impl Scene {
                 plugin: None,
                 class: None,
                 held: &self.held,
+                risk: &Risk::Unknown,
             },
         )
     }

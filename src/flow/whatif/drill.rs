@@ -1,35 +1,21 @@
-//! Drill: what would happen to Applications if clusters were lost, decided one after another on a fleet without them.
+//! Drill: what a failover would do if clusters were lost, as `hanse drill` shows it.
 //!
-//! Owns: the order of decisions, and what one leaves to the next. Must never: change anything but the fleet that it
+//! Owns: the figures of the result; [`super::replan`] makes the decisions. Must never: change anything but the fleet that it
 //! gets, which is a copy.
-//!
-//! A lost cluster counts as one that is being deleted: its replicas have to run elsewhere. Applications of a higher
-//! priority class come first; within a class, those that would run nowhere, then those that lose the larger part, then
-//! by name. Room that one Application gets is gone for the next; room that an Application leaves in a healthy cluster
-//! is not free yet. Affinity terms see other Applications where they are placed by then.
 
-use std::{
-    borrow::Cow,
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hint, hints::hints};
-use crate::{
-    eligibility::{Fleet, Neighbours},
-    model::{
-        ObjectName, Placement, Timestamp, Uid,
-        application::ClusterSet,
-        placement::{Row, Share},
-    },
-    schedule::{Problem, Reasons, Solution, solve, solve_with},
+use super::{
+    Hint,
+    replan::{Decided, HINTED_MAX, Replan},
 };
-
-/// Applications for which hints are searched: in a fleet that is too small, all need the same.
-const HINTED_MAX: usize = 10;
+use crate::{
+    eligibility::Fleet,
+    model::{ObjectName, Placement, Resources, Timestamp, Uid, application::ClusterSet, placement::Share},
+    schedule::{Problem, Solution},
+};
 
 /// An Application that runs in the fleet.
 #[derive(Debug, Clone, Copy)]
@@ -65,6 +51,31 @@ pub struct Drill {
     pub total: Total,
     /// Applications that run in a lost cluster, in the order in which they are decided.
     pub applications: Vec<Affected>,
+    /// What this loss takes of the reserve: the sum over the Applications with `survive`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub need: Option<Need>,
+    /// As of the last survival check of the hub.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserve: Option<Reserve>,
+}
+
+/// The requests of the pods that a failover would start.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Need {
+    pub needed: Resources,
+    /// The part of that for which there is no room.
+    pub lacking: Resources,
+}
+
+/// The free capacity that all Applications with `survive` share: what the worst single loss needs.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reserve {
+    /// `eu`, or `region europe`: the loss that lacks most, else the one that needs most.
+    pub loss: String,
+    #[serde(flatten)]
+    pub need: Need,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -92,6 +103,9 @@ pub struct Affected {
     pub name: String,
     pub components: Vec<Component>,
     pub hints: Vec<Hint>,
+    /// Only for an Application with `survive`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub need: Option<Need>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -110,7 +124,7 @@ pub struct Component {
     pub left: u64,
     /// Clusters whose replicas would change, the lost ones among them; in order of names.
     pub changes: Vec<Move>,
-    /// What is missing, if the component does not fit.
+    /// What is missing, if the component does not fit or waits for its cluster.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -127,7 +141,7 @@ pub struct Move {
 pub struct Replanned {
     /// Index into the tenants.
     pub tenant: usize,
-    pub solution: Solution,
+    pub decided: Decided,
 }
 
 /// The clusters that are in any of the sets, and those that are silent; the error says why there are none.
@@ -152,58 +166,28 @@ pub fn lost(fleet: &Fleet, sets: &[ClusterSet]) -> Result<BTreeSet<Uid>, String>
     Ok(lost)
 }
 
-/// Removes the clusters from the fleet, and decides again where their workloads run.
-pub fn replan(fleet: &mut Fleet, now: Timestamp, lost: &BTreeSet<Uid>, tenants: &[Tenant<'_>]) -> Vec<Replanned> {
-    for uid in lost {
-        if let Some(mut candidate) = fleet.get(uid).cloned() {
-            candidate.deleting = true;
-            fleet.upsert(uid, candidate);
-        }
-    }
-    let mut order: Vec<(Reverse<i32>, Reverse<u64>, &ObjectName, usize)> = Vec::new();
-    for (place, tenant) in tenants.iter().enumerate() {
-        if let Some(urgency) = urgency(tenant, lost) {
-            order.push((Reverse(tenant.priority), Reverse(urgency), tenant.name, place));
-        }
-    }
-    order.sort_unstable();
-    let mut replanned = Vec::with_capacity(order.len());
-    let mut moved = Moved::default();
-    for (_, _, _, place) in order {
-        let neighbours = moved.neighbours(&tenants[place], lost);
-        let solution = match tenants[place].scheduler {
-            Some(scheduler) => without_lost(&tenants[place], lost, scheduler),
-            None => solve_with(fleet, &problem(&tenants[place], now, None, neighbours), Reasons::None),
-        };
-        solution.reserve(fleet, tenants[place].problem);
-        moved.0.insert(tenants[place].name, solution.shares.keys().cloned().collect());
-        replanned.push(Replanned { tenant: place, solution });
-    }
-    replanned
+/// Decides about every Application that runs in a lost cluster, in the order of a failover.
+pub fn replan(fleet: &mut Fleet, replan: &mut Replan, tenants: &[Tenant<'_>]) -> Vec<Replanned> {
+    let order = tenants.iter().enumerate().filter_map(|(index, tenant)| Some((replan.position(tenant)?, index)));
+    let order: BTreeSet<_> = order.collect();
+    order.into_iter().map(|(_, tenant)| Replanned { tenant, decided: replan.decide(fleet, &tenants[tenant]) }).collect()
 }
 
 /// Performs the drill and describes its result.
 pub fn drill(fleet: &mut Fleet, now: Timestamp, lost: &BTreeSet<Uid>, tenants: &[Tenant<'_>]) -> Drill {
     let mut names: Vec<String> = lost.iter().filter_map(|uid| Some(fleet.get(uid)?.name.clone())).collect();
     names.sort();
-    let replanned = replan(fleet, now, lost, tenants);
-    let shares = |known: &Replanned| known.solution.shares.keys().cloned().collect();
-    let moved = Moved(replanned.iter().map(|known| (tenants[known.tenant].name, shares(known))).collect());
-    let mut hinted = 0;
-    let mut applications = Vec::with_capacity(replanned.len());
-    for Replanned { tenant, solution } in &replanned {
-        let tenant = &tenants[*tenant];
-        let components =
-            tenant.problem.components.iter().map(|component| told(fleet, tenant, &component.name, lost, solution));
-        let components: Vec<Component> = components.filter(|component| !component.changes.is_empty()).collect();
-        let short = !solution.unplaced.is_empty() && tenant.scheduler.is_none();
+    let mut decisions = Replan::begin(fleet, now, lost.clone());
+    let (mut hinted, mut applications) = (0, Vec::new());
+    for Replanned { tenant, decided } in replan(fleet, &mut decisions, tenants) {
+        let tenant = &tenants[tenant];
+        let components = changed(fleet, tenant, lost, &decided.solution);
+        let short = components.iter().any(|component| decided.lacks_room(tenant, &component.name));
         hinted += usize::from(short);
-        let hints = match short && hinted <= HINTED_MAX {
-            true => hints_after(fleet, now, (tenant, moved.neighbours(tenant, lost)), solution),
-            false => Vec::new(),
-        };
+        let hints = if short && hinted <= HINTED_MAX { decisions.hints(fleet, tenant, &decided) } else { Vec::new() };
+        let need = tenant.problem.failover_policy().survive.map(|_| Need::of(tenant, &decided, &components));
         let ObjectName { namespace, name } = tenant.name.clone();
-        applications.push(Affected { namespace, name, components, hints });
+        applications.push(Affected { namespace, name, components, hints, need });
     }
     let mut drill = Drill { lost: names, applications, ..Drill::default() };
     drill.add_up();
@@ -218,6 +202,10 @@ impl Drill {
             self.applications.iter().filter(|application| application.components.iter().any(such)).count()
         };
         let down = |application: &&Affected| application.components.iter().all(|component| component.left == 0);
+        self.need = None;
+        for need in self.applications.iter().filter_map(|application| application.need.as_ref()) {
+            self.need.get_or_insert_default().add(need);
+        }
         self.total = Total {
             applications: self.applications.len(),
             lost: components().map(|component| component.lost).sum(),
@@ -230,71 +218,38 @@ impl Drill {
     }
 }
 
-/// Clusters of the Applications that are already decided.
-#[derive(Default)]
-struct Moved<'a>(BTreeMap<&'a ObjectName, BTreeSet<Uid>>);
-
-impl Moved<'_> {
-    /// The other Applications as a tenant sees them by now.
-    fn neighbours<'n>(&self, tenant: &Tenant<'n>, lost: &BTreeSet<Uid>) -> Cow<'n, Neighbours> {
-        if tenant.problem.neighbours.others.is_empty() {
-            return Cow::Borrowed(&tenant.problem.neighbours);
-        }
-        let mut neighbours = tenant.problem.neighbours.clone();
-        for other in &mut neighbours.others {
-            match self.0.get(&ObjectName::new(&tenant.name.namespace, &other.named.name)) {
-                Some(clusters) => other.set_clusters(clusters),
-                None => other.remove_clusters(lost),
+impl Need {
+    /// Of one Application after its decision.
+    pub fn of(tenant: &Tenant<'_>, decided: &Decided, components: &[Component]) -> Self {
+        let mut need = Self::default();
+        for told in components {
+            let Some(component) = tenant.problem.components.iter().find(|known| known.name == told.name) else {
+                continue;
+            };
+            for Move { from, to, .. } in told.changes.iter().filter(|change| change.to > change.from) {
+                // A cluster that runs the component has its other pods already.
+                let pods = component.pods(Some(to - from)).take(if *from == 0 { usize::MAX } else { 1 });
+                pods.for_each(|(demand, count)| need.needed.add(&demand.requests, count.into()));
+            }
+            if let Some(demand) = component.demand.as_ref().filter(|_| decided.lacks_room(tenant, &told.name)) {
+                need.lacking.add(&demand.requests, i64::try_from(decided.missing(told)).unwrap_or(i64::MAX));
             }
         }
-        Cow::Owned(neighbours)
+        need.needed.add(&need.lacking, 1);
+        need
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.needed.add(&other.needed, 1);
+        self.lacking.add(&other.lacking, 1);
     }
 }
 
-/// The inputs of the new decision. No plug-in is asked, and health does not count: only the loss does.
-fn problem(
-    tenant: &Tenant<'_>,
-    now: Timestamp,
-    instead: Option<Placement>,
-    neighbours: Cow<'_, Neighbours>,
-) -> Problem {
-    let Problem { policies, components, previous, running, last, profiles, .. } = tenant.problem.clone();
-    Problem {
-        now,
-        policies,
-        components,
-        previous: instead.map(Arc::new).or(previous),
-        running,
-        last,
-        neighbours: neighbours.into_owned(),
-        profiles,
-        ..Problem::default()
-    }
-}
-
-/// What remains of a tenant with an external scheduler.
-fn without_lost(tenant: &Tenant<'_>, lost: &BTreeSet<Uid>, scheduler: &str) -> Solution {
-    let rows = || tenant.placement.rows.iter();
-    let left = rows().filter(|row| !lost.contains(&row.cluster));
-    let shares = left.map(|row| (row.cluster.clone(), row.components.clone())).collect();
-    let gone: BTreeSet<&String> =
-        rows().filter(|row| lost.contains(&row.cluster)).flat_map(|row| row.components.keys()).collect();
-    let what = |name: &String| (name.clone(), format!("waits for the scheduler {scheduler:?}"));
-    Solution { shares, unplaced: gone.into_iter().map(what).collect(), ..Solution::default() }
-}
-
-/// How much of a tenant is lost, in thousandths; `None` if nothing is.
-fn urgency(tenant: &Tenant<'_>, lost: &BTreeSet<Uid>) -> Option<u64> {
-    let (mut all, mut gone) = (0u64, 0u64);
-    for row in tenant.placement.rows.iter().filter(|row| !row.components.is_empty()) {
-        // An Application that is scaled to zero counts as one replica.
-        let replicas: u64 = row.components.values().map(|share| u64::from(share.replicas.unwrap_or(1))).sum();
-        all += replicas.max(1);
-        if lost.contains(&row.cluster) {
-            gone += replicas.max(1);
-        }
-    }
-    (gone > 0).then(|| gone * 1000 / all)
+/// What happens to each component that changes.
+pub fn changed(fleet: &Fleet, tenant: &Tenant<'_>, lost: &BTreeSet<Uid>, solution: &Solution) -> Vec<Component> {
+    let components =
+        tenant.problem.components.iter().map(|component| told(fleet, tenant, &component.name, lost, solution));
+    components.filter(|component| !component.changes.is_empty()).collect()
 }
 
 /// What happens to one component.
@@ -331,29 +286,4 @@ pub fn told(
     // A component that runs in full in every cluster does not lack the replicas of a lost one.
     told.unplaced = if told.message.is_empty() { 0 } else { told.lost - told.replaced };
     told
-}
-
-/// What would help once all have what they get: the room that others took is not offered again.
-fn hints_after(
-    fleet: &mut Fleet,
-    now: Timestamp,
-    (tenant, neighbours): (&Tenant<'_>, Cow<'_, Neighbours>),
-    solution: &Solution,
-) -> Vec<Hint> {
-    let row = |(cluster, components): (&Uid, &BTreeMap<String, Share>)| {
-        let known = tenant.placement.rows.iter().find(|row| row.cluster == *cluster);
-        Row {
-            cluster: cluster.clone(),
-            cluster_name: fleet.get(cluster).map(|known| known.name.clone()).unwrap_or_default(),
-            generation: known.map_or(0, |row| row.generation),
-            revision: known.map(|row| row.revision.clone()).unwrap_or_default(),
-            components: components.clone(),
-            ..Row::default()
-        }
-    };
-    let rows = solution.shares.iter().map(row).collect();
-    let placement = Placement { rows, ..tenant.placement.clone() };
-    let problem = problem(tenant, now, Some(placement), neighbours);
-    let solution = solve(fleet, &problem);
-    hints(fleet, &problem, &solution)
 }

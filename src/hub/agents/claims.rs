@@ -109,7 +109,12 @@ impl Claims {
 
     /// Whether the stream acts for the cluster.
     pub fn holds(&self, cluster: &Uid, seat: Seat) -> bool {
-        self.clusters.get(cluster).is_some_and(|contest| contest.holder.seat == seat)
+        self.holder(cluster) == Some(seat)
+    }
+
+    /// The stream that acts for a cluster.
+    pub fn holder(&self, cluster: &Uid) -> Option<Seat> {
+        self.clusters.get(cluster).map(|contest| contest.holder.seat)
     }
 
     /// The stream said something.

@@ -20,7 +20,7 @@ use self::{
     stream::{Mail, Stream},
 };
 use super::{
-    desk::{Post, outpost},
+    desk::{Post, outpost, post::ToSession},
     feed::{self, Feed},
     keys,
     listen::{AgentPeer, Peer},
@@ -98,13 +98,16 @@ impl Agents {
 
     /// Follows the stored Clusters and passes on what the leader rules, until the store is closed or the hub stops. Without
     /// it nobody is admitted.
-    pub async fn run(&self, mut rulings: mpsc::UnboundedReceiver<(u64, Ruling)>) -> Result<(), store::Error> {
+    pub async fn run(&self, mut told: mpsc::UnboundedReceiver<(u64, ToSession)>) -> Result<(), store::Error> {
         let mut clusters = feed::follow(self.0.config.store.clone(), "/hanse/hub.hanse.dev/clusters/");
         let mut cut_off = self.0.config.post.cut_off();
         loop {
             tokio::select! {
                 () = self.0.config.stop.cancelled() => return Ok(()),
-                Some((session, ruling)) = rulings.recv() => self.rule(session, ruling),
+                Some((session, told)) = told.recv() => match told {
+                    ToSession::Ruling(ruling) => self.rule(session, ruling),
+                    ToSession::Preflight(preflight) => self.mail(session, Mail::Preflight(preflight)),
+                },
                 Ok(()) = cut_off.changed() => {
                     if *cut_off.borrow_and_update() {
                         warn!("this replica has no connection to a leader: agents are asked to try another replica");

@@ -18,6 +18,7 @@ use crate::{
     model::{
         Uid,
         protocol::{Refuse, ToAgent, ToHub},
+        survival::Preflight,
     },
     store::Revision,
     wire::proto,
@@ -35,6 +36,7 @@ pub enum Mail {
     /// The works here are as of this revision, which was the store's after the stream had been admitted.
     CaughtUp(Revision),
     Refused(Refuse),
+    Preflight(Arc<Preflight>),
 }
 
 type Outbox = mpsc::Sender<Result<proto::ToAgent, Status>>;
@@ -171,6 +173,7 @@ impl Stream {
                 self.step(Event::Slice(slice)).await;
                 Event::CaughtUp { revision }
             }
+            Mail::Preflight(preflight) => Event::Preflight(preflight),
             Mail::Refused(refuse) => Event::Refused(refuse),
         };
         self.step(event).await;

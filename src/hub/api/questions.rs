@@ -148,6 +148,10 @@ fn visible(subject: &Subject, status: Value) -> Result<Value> {
         authorize(subject, &attributes(&APPLICATION, "get", &name)) == Decision::Allow
     });
     drill.add_up();
+    // The reserve is a sum over all namespaces.
+    drill
+        .reserve
+        .take_if(|_| authorize(subject, &attributes(&APPLICATION, "list", &ObjectName::default())) != Decision::Allow);
     serde_json::to_value(drill).map_err(internal)
 }
 
@@ -170,7 +174,11 @@ mod tests {
     #[test]
     fn a_drill_tells_of_no_application_that_the_caller_may_not_get() {
         let affected = |name: &str| Affected { namespace: "shop".into(), name: name.into(), ..Affected::default() };
-        let drill = Drill { applications: vec![affected("web"), affected("db")], ..Drill::default() };
+        let drill = Drill {
+            applications: vec![affected("web"), affected("db")],
+            reserve: Some(Default::default()),
+            ..Drill::default()
+        };
         let told = |groups: &[&str]| {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
             let subject = Subject { user: "ann".into(), groups };
@@ -179,6 +187,7 @@ mod tests {
         let shown = told(&[ADMIN_GROUP]);
         assert_eq!((&shown["applications"][1]["name"], &shown["total"]["applications"]), (&json!("db"), &json!(2)));
         let hidden = told(&["strangers"]);
+        assert!(shown["reserve"].is_object() && hidden["reserve"].is_null());
         assert_eq!((&hidden["applications"], &hidden["total"]["applications"]), (&json!([]), &json!(0)));
     }
 }

@@ -1,5 +1,6 @@
 //! Tables: what `kubectl get` shows.
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
@@ -54,12 +55,16 @@ fn row(kind: &Kind, object: &Value, include: Include, now: Timestamp) -> Value {
 }
 
 fn cell(column: &Column, object: &Value, now: Timestamp) -> Value {
+    let since = |then: &Value| match Timestamp::deserialize(then) {
+        Ok(then) => human_duration(now.millis_since(then)),
+        Err(_) => "<unknown>".to_owned(),
+    };
     match (column.type_, (column.cell)(object)) {
         (_, Value::Null) => json!("<none>"),
-        (ColumnType::Date, value) => match serde_json::from_value::<Timestamp>(value) {
-            Ok(then) => json!(human_duration(now.millis_since(then))),
-            Err(_) => json!("<unknown>"),
-        },
+        (ColumnType::Date, value) => json!(since(&value)),
+        (ColumnType::Checked, pair @ Value::Array(_)) => {
+            json!(format!("{} (checked {} ago)", pair[0].as_str().unwrap_or_default(), since(&pair[1])))
+        }
         (_, value) => value,
     }
 }

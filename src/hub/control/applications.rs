@@ -138,6 +138,7 @@ impl Controller {
         self.rounds.forget(uid);
         self.hearing.end(uid);
         self.claims.forget(uid);
+        self.checks.forget(uid);
         self.retries.remove(uid);
         self.refusals.clear(uid);
         for cluster in self.brake.on_decision(uid, &AllowedRemovals::new(), &Losses::new()) {

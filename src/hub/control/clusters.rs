@@ -107,6 +107,7 @@ impl Controller {
                 self.member(&cluster).freezes = !frozen;
                 self.clusters_due.insert(cluster, now.monotonic_ms);
             }
+            FromAgent::Preflight { cluster, result } => self.on_preflight(now, &cluster, result),
             FromAgent::Heard(heard) => self.on_heard(now, &heard),
             FromAgent::StoreWentBack { cluster, revision } => {
                 let message = format!(
@@ -149,7 +150,9 @@ impl Controller {
         }
         let is_first = self.member(cluster).sketch.replace(sketch).is_none();
         self.reservations.mark_stale(cluster);
+        self.check_later(now);
         if is_first {
+            self.check_soon(now);
             self.on_capacity_heard(now, cluster);
         }
         let due = due.max(now.monotonic_ms);
@@ -223,6 +226,7 @@ impl Controller {
         }
         let known = self.fleet.get(uid).cloned();
         self.fleet.set_silent(uid, outage.is_some());
+        self.check_soon(now);
         if outage.is_some() {
             self.on_capacity_lost(now, uid);
         }

@@ -9,20 +9,20 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde_json::Value;
 
-use super::{Controller, index::StoredApplication, revisions::described};
+use super::{Controller, index::StoredApplication};
 use crate::{
     flow::{
         eligibility::{Fleet, Profiles},
-        render::render,
+        render,
         schedule::{Bound, PreemptionCandidate, Problem, Rebalance, bind, preempt},
         whatif::{
             account::{self, Account},
-            drill::{self, Drill, Tenant},
+            drill::{self, Drill, Reserve, Tenant},
         },
     },
     hub::{desk::Unanswered, keys},
     kinds::APPLICATION,
-    model::{Application, Digest, Now, ObjectName, Timestamp, Uid, binding::Binding, revision::RenderedComponent},
+    model::{Application, Now, ObjectName, Timestamp, Uid, binding::Binding, revision::RenderedComponent},
     wire::{Asked, Question},
 };
 
@@ -37,7 +37,7 @@ pub struct Inquiry {
 
 enum About {
     One(Box<Subject>),
-    Loss { lost: BTreeSet<Uid>, tenants: Vec<Subject> },
+    Loss { lost: BTreeSet<Uid>, tenants: Vec<Subject>, reserve: Option<Reserve> },
 }
 
 /// An Application that is asked about.
@@ -106,7 +106,7 @@ impl Controller {
                 let stays = stored.filter(|stored| stored.view.metadata.deletion_timestamp.is_none());
                 // An Application that cannot be rendered is not decided, in a drill or otherwise.
                 let tenants = stays.filter_map(|stored| self.subject(now, stored).ok()).collect();
-                About::Loss { lost, tenants }
+                About::Loss { lost, tenants, reserve: self.checks.reserve.clone() }
             }
         };
         let profiles = self.index.profiles.clone();
@@ -185,12 +185,12 @@ impl Inquiry {
                 let (application, revision) = (name, Some(revision));
                 serde_json::to_value(Account { application, namespace, revision, victims, held, ..told })
             }
-            About::Loss { lost, tenants } => {
+            About::Loss { lost, tenants, reserve } => {
                 let mut tenants = tenants;
                 tenants.iter_mut().for_each(|subject| subject.problem.profiles = profiles.clone());
                 let tenants: Vec<Tenant<'_>> = tenants.iter().filter_map(Subject::tenant).collect();
                 let told = drill::drill(&mut fleet, now, &lost, &tenants);
-                serde_json::to_value(Drill { revision: Some(revision), ..told })
+                serde_json::to_value(Drill { revision: Some(revision), reserve, ..told })
             }
         };
         told.map_err(|error| Unanswered::Unavailable(error.to_string()))
@@ -198,7 +198,7 @@ impl Inquiry {
 }
 
 impl Subject {
-    fn tenant(&self) -> Option<Tenant<'_>> {
+    pub(super) fn tenant(&self) -> Option<Tenant<'_>> {
         Tenant::of(&self.problem, self.application.spec.other_scheduler(), self.priority)
     }
 }
@@ -208,8 +208,6 @@ fn refused(why: String) -> Unanswered {
 }
 
 fn rendered(application: &Application) -> Result<Arc<[RenderedComponent]>, Unanswered> {
-    let rendered = render(application, "")
-        .map_err(|faults| refused(faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))?;
-    let digest = |object: &Value| Digest::of(object.to_string().as_bytes());
-    Ok(rendered.components.into_iter().map(|component| described(component, digest)).collect())
+    let components = render::components(application).map(Arc::from);
+    components.map_err(|faults| refused(faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))
 }

@@ -37,6 +37,7 @@ use self::{
     revisions::RenderFaults,
     settling::Settling,
     stand_ins::StandIns,
+    survival::Checks,
     waking::Waiting,
 };
 use super::{
@@ -51,6 +52,7 @@ use crate::{
         Now, Report, Sketch, Uid,
         cluster::{Facts, Outage},
         plugin::Judgements,
+        survival::{Preflight, PreflightResult, Survival},
     },
     store::{Compare, Error, Key, Outcome, Revision, Transaction},
     wire::Heard,
@@ -76,6 +78,7 @@ mod neighbours;
 mod outbox;
 mod plugins;
 mod preempting;
+mod preflights;
 mod priorities;
 mod problems;
 mod profiles;
@@ -90,6 +93,7 @@ mod settling;
 mod sharing;
 mod stand_ins;
 mod staying;
+mod survival;
 #[cfg(test)]
 mod tests;
 pub mod turn;
@@ -131,6 +135,13 @@ pub enum Effect {
         ask: Arc<Ask>,
     },
     Compact(Revision),
+    /// For the agent of a cluster; it may get lost.
+    Preflight {
+        cluster: Uid,
+        preflight: Arc<Preflight>,
+    },
+    /// New results of survival checks by Application, for every replica of the hub.
+    Survivals(Vec<(Uid, Survival)>),
     /// Another process leads: stop deciding at once.
     StepDown,
     /// A stored object cannot be read, or a decision cannot be stored: for the log.
@@ -165,6 +176,11 @@ pub enum FromAgent {
     Report {
         cluster: Uid,
         report: Box<Report>,
+    },
+    /// The answer to [`Effect::Preflight`].
+    Preflight {
+        cluster: Uid,
+        result: PreflightResult,
     },
     /// Two agents use one identity: the cluster is frozen until a user decides. An annotation on the Cluster
     /// (`hub::agents::roster::FROZEN`) keeps both out until a user removes it.
@@ -239,6 +255,7 @@ pub struct Controller {
     plugins: Plugins,
     rounds: Rounds,
     claims: Claims,
+    checks: Checks,
     /// When each Application was last written, for pacing.
     written_ms: BTreeMap<Uid, u64>,
     undelivered: Undelivered,
@@ -288,6 +305,7 @@ impl Controller {
                 self.begin_rounds(now);
                 self.settle_applications(now);
                 self.housekeep(now);
+                self.check_survival(now);
             }
             self.look_for_those_that_wait(now);
             self.flush(now);
@@ -312,6 +330,7 @@ impl Controller {
             decides.then(|| self.due.next_ms(free)).flatten(),
             decides.then(|| self.rounds.next.next_ms(|_| true)).flatten(),
             (!self.halted).then_some(self.house.next_ms),
+            self.checks.deadline().filter(|_| !self.halted),
         ];
         clusters.chain(others.into_iter().flatten()).min()
     }
@@ -368,6 +387,7 @@ impl Controller {
         self.plugins.start_over();
         self.rounds = Rounds::default();
         self.claims = Claims::default();
+        self.checks = Checks::default();
         self.stand_ins = StandIns::default();
         self.runs_everywhere.clear();
         let clusters = &self.index.clusters;
@@ -413,6 +433,11 @@ impl Controller {
             self.reserve_in(application, cluster);
             self.note_stand_ins(application);
             self.on_report_stored(now, application, cluster);
+        }
+        let objects = [&touched.clusters, &touched.applications, &touched.placements];
+        let are_rules_changed = !touched.profiles.is_empty() || !touched.classes.is_empty();
+        if chosen_anew || are_rules_changed || objects.iter().any(|changed| !changed.is_empty()) {
+            self.check_soon(now);
         }
         if chosen_anew {
             self.plugins.start_over();

@@ -7,14 +7,10 @@ use serde_json::{Value, json};
 
 use super::{Controller, index::StoredApplication};
 use crate::{
-    flow::{render::render, runs},
+    flow::render::{described, render},
     hub::{events::uid_of, keys},
     kinds::{APPLICATION, APPLICATION_REVISION},
-    model::{
-        Digest, FieldError, Now, ObjectRef,
-        object::FieldErrorKind,
-        revision::{RenderedComponent, RenderedManifest, RenderedObjects, Revision},
-    },
+    model::{Digest, FieldError, Now, object::FieldErrorKind, revision::Revision},
     store::{Key, Operation, TRANSACTION_BYTES_MAX, blobs, object},
 };
 
@@ -69,16 +65,6 @@ impl Controller {
             }
         }
     }
-}
-
-/// A component with its objects named instead of listed; `address` gives the digest of each.
-pub fn described(component: RenderedObjects, mut address: impl FnMut(&Value) -> Digest) -> RenderedComponent {
-    let manifest = |object: &Value| {
-        let run = runs::content(object);
-        Some(RenderedManifest { object: ObjectRef::of(object)?, blob: address(object), run })
-    };
-    let manifests = component.objects.iter().filter_map(manifest).collect();
-    RenderedComponent { manifests, ..component.into() }
 }
 
 fn make_snapshot(now: Now, stored: &StoredApplication, number: u64, key: Key) -> Result<Snapshot, Vec<FieldError>> {

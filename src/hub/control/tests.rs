@@ -29,5 +29,6 @@ mod runs;
 mod selection;
 mod spreading;
 mod stories;
+mod survival;
 mod transitions;
 mod world;

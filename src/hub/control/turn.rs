@@ -119,14 +119,20 @@ impl Turn {
     }
 
     fn control(&mut self, now: Now, event: super::Event, effects: &mut Vec<Effect>) {
-        effects.extend(self.controller.step(now, event).into_iter().map(|effect| match effect {
-            super::Effect::Commit { id, transaction } => Effect::Commit { id, transaction },
-            super::Effect::Ask { id, ask } => Effect::Ask { id, ask },
-            super::Effect::Compact(revision) => Effect::Compact(revision),
-            super::Effect::Fault(fault) => Effect::Fault(fault),
-            super::Effect::PlacementFault(fault) => Effect::PlacementFault(fault),
-            super::Effect::StepDown => Effect::StepDown,
-        }));
+        for effect in self.controller.step(now, event) {
+            match effect {
+                super::Effect::Commit { id, transaction } => effects.push(Effect::Commit { id, transaction }),
+                super::Effect::Ask { id, ask } => effects.push(Effect::Ask { id, ask }),
+                super::Effect::Compact(revision) => effects.push(Effect::Compact(revision)),
+                super::Effect::Fault(fault) => effects.push(Effect::Fault(fault)),
+                super::Effect::PlacementFault(fault) => effects.push(Effect::PlacementFault(fault)),
+                super::Effect::StepDown => effects.push(Effect::StepDown),
+                super::Effect::Preflight { cluster, preflight } => {
+                    self.desk(now, now, leader::Event::Preflight(cluster, preflight), effects);
+                }
+                super::Effect::Survivals(results) => self.desk(now, now, leader::Event::Survivals(results), effects),
+            }
+        }
     }
 }
 

@@ -119,6 +119,7 @@ impl Controller {
                 plugin: self.plugins.failure(uid),
                 class: self.index.classes.missing(&stored.view.spec.policies),
                 held: &held,
+                risk: self.checks.risk(&stored.view.metadata),
                 failover_defaults: &self.index.failover_defaults,
             },
         )

@@ -5,16 +5,26 @@
 //! stream says that does not act for its cluster, or take the end of a replica's stream for the end of its agents' streams:
 //! only silence counts, and that is for control to see.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
+use super::Survivals;
 use crate::{
     hub::{
         agents::claims::{Claim, Claims, Seat, Verdict},
         control::FromAgent,
     },
-    model::{Note, Now, Timestamp, Uid},
+    model::{
+        Note, Now, Timestamp, Uid,
+        survival::{Preflight, Survival},
+    },
     store::raft::ReplicaId,
-    wire::{Fact, FromDesk, Ruling, ToDesk, limits::BEATS_MAX},
+    wire::{
+        Fact, FromDesk, Ruling, ToDesk,
+        limits::{BEATS_MAX, SURVIVALS_MAX},
+    },
 };
 
 /// How often contests are looked at and beats are told.
@@ -34,6 +44,10 @@ pub enum Event {
     Closed(Line),
     /// Of the reports handed on, the first so many are stored or say nothing new.
     Settled(u64),
+    /// For the agent of this cluster. It is dropped if no stream acts for the cluster.
+    Preflight(Uid, Arc<Preflight>),
+    /// New results of survival checks, for all replicas.
+    Survivals(Vec<(Uid, Survival)>),
     /// The time of [`Desk::deadline`]; harmless at any other.
     Tick,
 }
@@ -57,6 +71,8 @@ pub struct Desk {
     beats: BTreeMap<Uid, Timestamp>,
     /// Heard of since beats were last told.
     beaten: BTreeSet<Uid>,
+    /// For replicas that connect later.
+    survivals: Survivals,
     tick_ms: u64,
 }
 
@@ -82,6 +98,18 @@ impl Desk {
             // Of a line that a newer one replaced.
             Event::Said(..) | Event::Closed(_) => Vec::new(),
             Event::Settled(settled) => self.settled(settled),
+            Event::Preflight(cluster, preflight) => {
+                let told = self.claims.holder(&cluster).and_then(|Seat { replica, session }| {
+                    let line = self.open_lines().find(|line| line.replica == replica)?;
+                    Some(Effect::Tell(line, FromDesk::Preflight { session, preflight }))
+                });
+                told.into_iter().collect()
+            }
+            Event::Survivals(survivals) => {
+                let effects = self.open_lines().flat_map(|line| tell_survivals(line, &survivals)).collect();
+                self.survivals.learn(survivals);
+                effects
+            }
             Event::Tick if now.monotonic_ms >= self.tick_ms => {
                 self.tick_ms = now.monotonic_ms + TICK_MS;
                 let verdicts = self.claims.tick(now.monotonic_ms);
@@ -89,8 +117,7 @@ impl Desk {
                 let beaten = std::mem::take(&mut self.beaten);
                 let fresh: Vec<_> =
                     beaten.into_iter().filter_map(|cluster| self.beats.get_key_value(&cluster)).collect();
-                let lines = self.lines.iter().map(|(replica, open)| Line { replica: *replica, line: open.line });
-                effects.extend(lines.flat_map(|line| tell_beats(line, &fresh)));
+                effects.extend(self.open_lines().flat_map(|line| tell_beats(line, &fresh)));
                 effects
             }
             Event::Tick => Vec::new(),
@@ -99,6 +126,10 @@ impl Desk {
 
     pub fn deadline(&self) -> u64 {
         self.tick_ms
+    }
+
+    fn open_lines(&self) -> impl Iterator<Item = Line> {
+        self.lines.iter().map(|(replica, open)| Line { replica: *replica, line: open.line })
     }
 
     fn is_open(&self, line: Line) -> bool {
@@ -119,6 +150,7 @@ impl Desk {
                     .collect();
                 let mut effects: Vec<Effect> = gone.into_iter().flat_map(|seat| self.left(seat)).collect();
                 effects.extend(tell_beats(line, &self.beats.iter().collect::<Vec<_>>()));
+                effects.extend(tell_survivals(line, &self.survivals.all()));
                 effects
             }
             ToDesk::Claim { session, cluster, instance, epoch } => {
@@ -160,6 +192,7 @@ impl Desk {
             Fact::Beat => FromAgent::Beat { cluster },
             Fact::Facts(facts) => FromAgent::Facts { cluster, facts: *facts },
             Fact::Sketch(sketch) => FromAgent::Sketch { cluster, sketch },
+            Fact::Preflight(result) => FromAgent::Preflight { cluster, result },
             Fact::Report { number, report } => {
                 self.handed += 1;
                 if let Some(open) = self.lines.get_mut(&line.replica) {
@@ -226,4 +259,8 @@ fn tell_beats(line: Line, beats: &[(&Uid, &Timestamp)]) -> Vec<Effect> {
         Effect::Tell(line, FromDesk::Beats(beats))
     };
     beats.chunks(BEATS_MAX).map(message).collect()
+}
+
+fn tell_survivals(line: Line, survivals: &[(Uid, Survival)]) -> Vec<Effect> {
+    survivals.chunks(SURVIVALS_MAX).map(|some| Effect::Tell(line, FromDesk::Survivals(some.to_vec()))).collect()
 }

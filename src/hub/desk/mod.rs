@@ -14,6 +14,7 @@ pub mod post;
 pub mod questions;
 pub mod reception;
 pub mod service;
+mod survivals;
 #[cfg(test)]
 mod tests;
 
@@ -21,4 +22,5 @@ pub use self::{
     post::{Doors, Post},
     questions::{Questions, Unanswered},
     reception::Reception,
+    survivals::Survivals,
 };

@@ -11,11 +11,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
+    sync::Arc,
 };
 
 use crate::{
     hub::control::FromAgent,
-    model::{Note, Report, Sketch, Timestamp, Uid, cluster::Facts},
+    model::{
+        Note, Report, Sketch, Timestamp, Uid,
+        cluster::Facts,
+        survival::{Preflight, PreflightResult, Survival},
+    },
     wire::{Fact, FromDesk, Heard, Ruling, ToDesk, limits::HEARTBEATS_MAX},
 };
 
@@ -59,6 +64,10 @@ pub enum Effect {
     Rule { session: u64, ruling: Ruling },
     /// When clusters were last heard of, at whichever replica.
     Beats(Vec<(Uid, Timestamp)>),
+    /// To the session.
+    Preflight { session: u64, preflight: Arc<Preflight> },
+    /// Results of survival checks, by Application.
+    Survivals(Vec<(Uid, Survival)>),
     /// No leader was found for too long (true), or one is there again.
     CutOff(bool),
 }
@@ -119,6 +128,8 @@ struct Live {
     facts_due: bool,
     sketch: Option<Sketch>,
     sketch_due: bool,
+    /// Sent once: the leader repeats a preflight that has no result.
+    preflight: Option<PreflightResult>,
     /// Newest reports that are not settled.
     reports: BTreeMap<Uid, Held>,
     reports_due: BTreeSet<Uid>,
@@ -293,6 +304,7 @@ impl Outpost {
                 live.reports_due.insert(application.clone());
                 live.reports.insert(application, Held { report, number: None });
             }
+            FromAgent::Preflight { result, .. } => live.preflight = Some(result),
             // The end of the stream says as much; the others are the leader's own words.
             FromAgent::Disconnected { .. }
             | FromAgent::Frozen { .. }
@@ -326,6 +338,8 @@ impl Outpost {
                 Vec::new()
             }
             FromDesk::Beats(beats) => vec![Effect::Beats(beats)],
+            FromDesk::Preflight { session, preflight } => vec![Effect::Preflight { session, preflight }],
+            FromDesk::Survivals(survivals) => vec![Effect::Survivals(survivals)],
         }
     }
 
@@ -341,6 +355,7 @@ impl Outpost {
             live.claim = Claim::Untold;
             live.heard_ms = None;
             live.beat = false;
+            live.preflight = None;
         }
         self.due = self.sessions.keys().copied().collect();
     }
@@ -360,6 +375,7 @@ impl Live {
             facts_due: false,
             sketch: None,
             sketch_due: false,
+            preflight: None,
             reports: BTreeMap::new(),
             reports_due: BTreeSet::new(),
         }
@@ -391,6 +407,8 @@ impl Live {
             Fact::Facts(Box::new(self.facts.clone()?))
         } else if std::mem::take(&mut self.sketch_due) {
             Fact::Sketch(self.sketch.clone()?)
+        } else if let Some(result) = self.preflight.take() {
+            Fact::Preflight(result)
         } else {
             let held = self.reports.get_mut(&self.reports_due.pop_first()?)?;
             *number += 1;

@@ -14,12 +14,13 @@ use tonic::transport::Channel;
 use tracing::{info, warn};
 
 use super::{
-    Reception,
+    Reception, Survivals,
     outpost::{Effect, Event, Outpost},
     service,
 };
 use crate::{
     hub::control::Beats,
+    model::survival::Preflight,
     store::raft::{Leadership, ReplicaId},
     wire::{FromDesk, Ruling, ToDesk},
 };
@@ -50,6 +51,7 @@ pub struct Config {
     /// Absent where there is one replica.
     pub doors: Option<Arc<dyn Doors>>,
     pub beats: Beats,
+    pub survivals: Survivals,
     pub stop: CancellationToken,
 }
 
@@ -77,19 +79,26 @@ impl Post {
     }
 }
 
+/// What the leader has for a session.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ToSession {
+    Ruling(Ruling),
+    Preflight(Arc<Preflight>),
+}
+
 /// The other ends of a [`Post`].
 pub struct Ends {
     events: mpsc::Receiver<Event>,
     cut_off: watch::Sender<bool>,
-    rulings: mpsc::UnboundedSender<(u64, Ruling)>,
+    sessions: mpsc::UnboundedSender<(u64, ToSession)>,
 }
 
-/// With it comes where rulings for sessions arrive. Unbounded, because a session gets few.
-pub fn post() -> (Post, Ends, mpsc::UnboundedReceiver<(u64, Ruling)>) {
+/// With it comes where messages for sessions arrive. Unbounded, because a session gets few.
+pub fn post() -> (Post, Ends, mpsc::UnboundedReceiver<(u64, ToSession)>) {
     let (events, events_in) = mpsc::channel(EVENTS_MAX);
     let (cut_off, is_cut_off) = watch::channel(false);
-    let (rulings, rulings_in) = mpsc::unbounded_channel();
-    (Post { events, cut_off: is_cut_off }, Ends { events: events_in, cut_off, rulings }, rulings_in)
+    let (sessions, sessions_in) = mpsc::unbounded_channel();
+    (Post { events, cut_off: is_cut_off }, Ends { events: events_in, cut_off, sessions }, sessions_in)
 }
 
 struct Line {
@@ -103,6 +112,7 @@ pub async fn run(config: Config, mut ends: Ends) {
         outpost: Outpost::default(),
         started: Instant::now(),
         beats: config.beats.clone(),
+        survivals: config.survivals.clone(),
         cut_off: ends.cut_off,
     };
     let mut leadership = config.leadership.clone();
@@ -123,14 +133,14 @@ pub async fn run(config: Config, mut ends: Ends) {
                 let changed = leadership.borrow_and_update().leader != leader;
                 if changed || line.is_none() {
                     (line, opening, retry, retry_at) = (None, None, RETRY_MIN, Instant::now());
-                    shell.step(Event::Disconnected, &ends.rulings);
+                    shell.step(Event::Disconnected, &ends.sessions);
                 }
             }
             count = ends.events.recv_many(&mut events, BURST), if takes => {
                 if count == 0 {
                     return;
                 }
-                events.drain(..).for_each(|event| shell.step(event, &ends.rulings));
+                events.drain(..).for_each(|event| shell.step(event, &ends.sessions));
             }
             permit = room(line.as_ref().map(|line| line.sender.clone())), if line.is_some() && shell.outpost.has_due() => match permit {
                 Some(permit) => if let Some(message) = shell.outpost.next(shell.now_ms()) {
@@ -138,15 +148,15 @@ pub async fn run(config: Config, mut ends: Ends) {
                 },
                 None => {
                     line = None;
-                    shell.step(Event::Disconnected, &ends.rulings);
+                    shell.step(Event::Disconnected, &ends.sessions);
                     retry_at = Instant::now() + retry;
                 }
             },
             told = hear(&mut line) => match told {
-                Some(told) => shell.step(Event::Told(told), &ends.rulings),
+                Some(told) => shell.step(Event::Told(told), &ends.sessions),
                 None => {
                     line = None;
-                    shell.step(Event::Disconnected, &ends.rulings);
+                    shell.step(Event::Disconnected, &ends.sessions);
                     retry_at = Instant::now() + retry;
                 }
             },
@@ -159,7 +169,7 @@ pub async fn run(config: Config, mut ends: Ends) {
                             said.clear();
                         }
                         (line, retry) = (Some(opened), RETRY_MIN);
-                        shell.step(Event::Connected, &ends.rulings);
+                        shell.step(Event::Connected, &ends.sessions);
                     }
                     Err(why) => {
                         retry_at = Instant::now() + retry;
@@ -175,7 +185,7 @@ pub async fn run(config: Config, mut ends: Ends) {
                 opening = leader.map(|leader| open(&config, leader));
             }
             () = tokio::time::sleep_until(tick.unwrap_or(shell.started)), if tick.is_some() => {
-                shell.step(Event::Tick, &ends.rulings);
+                shell.step(Event::Tick, &ends.sessions);
             }
         }
     }
@@ -226,6 +236,7 @@ struct Shell {
     outpost: Outpost,
     started: Instant,
     beats: Beats,
+    survivals: Survivals,
     cut_off: watch::Sender<bool>,
 }
 
@@ -234,12 +245,16 @@ impl Shell {
         self.started.elapsed().as_millis().try_into().unwrap_or(u64::MAX)
     }
 
-    fn step(&mut self, event: Event, rulings: &mpsc::UnboundedSender<(u64, Ruling)>) {
+    fn step(&mut self, event: Event, sessions: &mpsc::UnboundedSender<(u64, ToSession)>) {
         for effect in self.outpost.step(self.now_ms(), event) {
             match effect {
                 Effect::Rule { session, ruling } => {
-                    let _stopping = rulings.send((session, ruling));
+                    let _stopping = sessions.send((session, ToSession::Ruling(ruling)));
                 }
+                Effect::Preflight { session, preflight } => {
+                    let _stopping = sessions.send((session, ToSession::Preflight(preflight)));
+                }
+                Effect::Survivals(survivals) => self.survivals.learn(survivals),
                 Effect::Beats(beats) => self.beats.learn(beats),
                 Effect::CutOff(cut_off) => {
                     self.cut_off.send_replace(cut_off);

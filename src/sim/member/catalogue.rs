@@ -49,6 +49,9 @@ const SERVED: &[Served] = &[
     global("rbac.authorization.k8s.io", "v1", "ClusterRoleBinding", "clusterrolebindings"),
     global("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions"),
     global("storage.k8s.io", "v1", "StorageClass", "storageclasses"),
+    global("networking.k8s.io", "v1", "IngressClass", "ingressclasses"),
+    global("scheduling.k8s.io", "v1", "PriorityClass", "priorityclasses"),
+    global("node.k8s.io", "v1", "RuntimeClass", "runtimeclasses"),
 ];
 
 /// `None` where the member knows no such kind.

@@ -177,6 +177,7 @@ fn name_up(message: Option<&ToHub>) -> String {
         }
         Some(ToHub::Sketch(sketch)) => format!("sketch {}", sketch.sequence),
         Some(ToHub::Facts(_)) => "facts".into(),
+        Some(ToHub::Preflight(result)) => format!("preflight: {:?}", result.outcome),
         Some(ToHub::Beat) => "beat".into(),
     }
 }
@@ -196,6 +197,7 @@ fn name_down(message: Option<&ToAgent>) -> String {
         Some(ToAgent::Blob { digest, .. }) => format!("blob {}", digest.short()),
         Some(ToAgent::Release { generation, .. }) => format!("release at generation {generation}"),
         Some(ToAgent::Resume(token)) => format!("resume token at {}", token.revision),
+        Some(ToAgent::Preflight(preflight)) => format!("preflight of {}", preflight.application),
         Some(ToAgent::BeatAck) => "ack".into(),
     }
 }

@@ -42,7 +42,10 @@ impl World {
         for effect in hub.outpost.step(now_ms, event) {
             match effect {
                 Effect::Rule { session, ruling } => self.rule(process, session, ruling),
-                Effect::Beats(_) => {}
+                Effect::Preflight { session, preflight } => {
+                    self.session_step(process, session, agents::session::Event::Preflight(preflight));
+                }
+                Effect::Beats(_) | Effect::Survivals(_) => {}
                 Effect::CutOff(cut_off) => {
                     if let Some(hub) = self.hub(process) {
                         hub.cut_off = cut_off;

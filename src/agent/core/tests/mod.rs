@@ -10,6 +10,7 @@ mod intake;
 mod ledger;
 mod member;
 mod order;
+mod preflight;
 mod proportion;
 mod refusals;
 mod removals;

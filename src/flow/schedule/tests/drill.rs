@@ -50,21 +50,21 @@ fn summary(application: &Affected) -> (&str, u64, u64, Vec<(&str, u32, u32)>) {
 }
 
 #[test]
-fn who_has_least_left_is_helped_first_and_leaves_the_rest_to_the_next() {
+fn each_application_leaves_the_rest_of_the_room_to_the_next() {
     let apps = [
-        app("a-third", &[("eu", 1), ("us", 2)]),
+        app("c-third", &[("eu", 1), ("us", 2)]),
         app("elsewhere", &[("us", 3)]),
-        app("half", &[("eu", 2), ("us", 2)]),
-        app("whole", &[("eu", 2)]),
+        app("b-half", &[("eu", 2), ("us", 2)]),
+        app("a-whole", &[("eu", 2)]),
     ];
     let told = drilled(&[("ap", 1), ("eu", 9), ("us", 4)], &apps, &["eu"]);
     let summaries: Vec<_> = told.applications.iter().map(summary).collect();
     assert_eq!(
         summaries,
         [
-            ("whole", 2, 0, vec![("eu", 2, 0), ("us", 0, 2)]),
-            ("half", 2, 0, vec![("ap", 0, 1), ("eu", 2, 0), ("us", 2, 3)]),
-            ("a-third", 1, 0, vec![("eu", 1, 0), ("us", 2, 3)]),
+            ("a-whole", 2, 0, vec![("eu", 2, 0), ("us", 0, 2)]),
+            ("b-half", 2, 0, vec![("ap", 0, 1), ("eu", 2, 0), ("us", 2, 3)]),
+            ("c-third", 1, 0, vec![("eu", 1, 0), ("us", 2, 3)]),
         ]
     );
     let total = &told.total;

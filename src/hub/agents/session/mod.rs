@@ -27,6 +27,7 @@ use crate::{
         Digest, Now, ObjectRef, Report, Uid, Work,
         cluster::Facts,
         protocol::{Hello, LedgerLine, PROTOCOL, PROTOCOL_MIN, Refuse, ToAgent, ToHub, Welcome},
+        survival::{PREFLIGHT_FEATURE, Preflight},
     },
     wire::{
         Invalid,
@@ -39,7 +40,7 @@ mod outbox;
 mod tests;
 
 /// What this hub can do beyond the base protocol.
-pub const FEATURES: [&str; 0] = [];
+pub const FEATURES: [&str; 1] = [PREFLIGHT_FEATURE];
 /// A resume token goes out this often, where the store has moved.
 const RESUME_MS: u64 = 60_000;
 /// Beats are passed on at most this often.
@@ -73,6 +74,8 @@ pub enum Event {
     Blob { digest: Digest, bytes: Option<Bytes> },
     /// Yes to [`Effect::AskReleased`].
     Released { application: Uid, generation: u64 },
+    /// From the leader, for the agent.
+    Preflight(Arc<Preflight>),
     /// The stream takes one more message.
     Room,
     /// The time of [`Session::wake_at`] has come; harmless at any other. The store has reached `revision`.
@@ -136,6 +139,8 @@ pub struct Session {
     facts: Option<Facts>,
     outbox: Outbox,
     denials: u32,
+    /// The agent has [`PREFLIGHT_FEATURE`].
+    answers_preflights: bool,
     slice: Slice,
     /// Works replaced in this session, newest last.
     replaced: VecDeque<Arc<Work>>,
@@ -168,6 +173,7 @@ impl Session {
             facts: None,
             outbox: Outbox::default(),
             denials: 0,
+            answers_preflights: false,
             slice: Slice::default(),
             replaced: VecDeque::new(),
             finished: BTreeMap::new(),
@@ -215,6 +221,10 @@ impl Session {
                 self.outbox.releases.insert(application, generation);
                 Vec::new()
             }
+            Event::Preflight(preflight) => {
+                self.outbox.preflight = Some(preflight).filter(|_| self.answers_preflights);
+                Vec::new()
+            }
             Event::Room => self.next_message().map(Effect::Send).into_iter().chain(self.read_next()).collect(),
             Event::Tick { revision } => self.tick(now, revision),
             Event::Gone => self.gone(),
@@ -249,6 +259,9 @@ impl Session {
             }
             (_, ToHub::FetchBlobs(digests)) => self.fetch(&digests),
             (_, ToHub::Report(report)) => self.report(now, report),
+            (_, ToHub::Preflight(result)) => {
+                vec![Effect::Forward(FromAgent::Preflight { cluster: self.member.uid.clone(), result })]
+            }
             (_, ToHub::Sketch(sketch)) => {
                 let cluster = self.member.uid.clone();
                 let mut effects = self.beat(now);
@@ -329,6 +342,7 @@ impl Session {
         self.welcomed_at = Some(reached);
         self.confirm_fenced();
         self.resume_ms = now.monotonic_ms;
+        self.answers_preflights = features.iter().any(|feature| feature == PREFLIGHT_FEATURE);
         self.outbox.welcome = Some(Welcome {
             protocol: PROTOCOL,
             features: features.into_iter().filter(|feature| FEATURES.contains(&feature.as_str())).collect(),

@@ -12,6 +12,7 @@ use crate::{
     model::{
         Digest, Uid, Work,
         protocol::{ToAgent, Welcome},
+        survival::Preflight,
     },
     wire::limits::{CHUNK_BYTES_MAX, FETCH_MAX},
 };
@@ -27,6 +28,7 @@ pub struct Outbox {
     pub releases: BTreeMap<Uid, u64>,
     /// Applications whose work is not as the agent has it.
     pub works: BTreeSet<Uid>,
+    pub preflight: Option<Arc<Preflight>>,
     wanted: BTreeSet<Digest>,
     reading: Option<Digest>,
     /// The blob on its way, and how much of it went.
@@ -36,7 +38,7 @@ pub struct Outbox {
 impl Outbox {
     pub fn has_due(&self) -> bool {
         let small = self.welcome.is_some() || self.ack || self.resume.is_some();
-        small || !self.releases.is_empty() || !self.works.is_empty() || self.blob.is_some()
+        small || !self.releases.is_empty() || !self.works.is_empty() || self.blob.is_some() || self.preflight.is_some()
     }
 
     /// The most urgent of what is due. `work` gives the newest work of an Application, if there is one.
@@ -59,7 +61,8 @@ impl Outbox {
                 return Some(ToAgent::Work(work));
             }
         }
-        self.resume.take().map(|revision| ToAgent::Resume(stamp.token(revision)))
+        let resume = self.resume.take().map(|revision| ToAgent::Resume(stamp.token(revision)));
+        resume.or_else(|| self.preflight.take().map(ToAgent::Preflight))
     }
 
     /// Whoever wants more at once than a message can ask for has to ask again.

@@ -438,3 +438,13 @@ fn a_stream_that_says_nothing_is_ended() {
     let (mut session, _) = open(&[], hello());
     assert_eq!(refused(&session.step(at(300), Event::Tick { revision: 1 })), Some("Silent"));
 }
+
+#[test]
+fn only_agents_with_the_feature_get_preflights() {
+    for features in [vec![], vec![PREFLIGHT_FEATURE.to_owned()]] {
+        let (mut session, _) = open(&[], Hello { features: features.clone(), ..hello() });
+        drain(&mut session);
+        session.step(at(1), Event::Preflight(Arc::default()));
+        assert_eq!(drain(&mut session), vec![ToAgent::Preflight(Arc::default()); features.len()]);
+    }
+}

@@ -23,6 +23,7 @@ use crate::{
         report::{ComponentReport, Endpoint, Health, ObjectReport, ObjectState, ReplicaCount, WorkloadReport},
         run::Run,
         sketch::Shape,
+        survival::{Preflight, PreflightOutcome, PreflightResult, Survival},
         work::Removal,
     },
     store::{Compare, Key, List, Operation, Outcome, Revision, Transaction, WatchEvent, mvcc::Mvcc, object},
@@ -56,6 +57,8 @@ pub struct World {
     /// What is in the place of every placement plug-in, and what it was asked.
     pub plugin: Option<Plugin>,
     pub asked: Vec<Question>,
+    /// What the replicas of the hub have been told, by Application.
+    pub survivals: BTreeMap<Uid, Survival>,
 }
 
 pub type Plugin = fn(&Question) -> Result<Judgements, String>;
@@ -75,6 +78,11 @@ pub struct Agent {
     pub scales: bool,
     /// Its member says no to whatever is applied.
     pub refuses: bool,
+    /// It answers no preflight.
+    pub is_old: bool,
+    pub preflights: Vec<Preflight>,
+    /// Names of objects that exist in its member without a work.
+    pub provided: BTreeSet<String>,
     /// Each component has a load balancer with this address.
     pub address: Option<String>,
     /// What it reports of Jobs.
@@ -107,6 +115,7 @@ impl World {
             backlog: None,
             plugin: None,
             asked: Vec::new(),
+            survivals: BTreeMap::new(),
         }
     }
 
@@ -167,6 +176,11 @@ impl World {
                         assert!(self.tolerates_faults, "{fault}");
                         self.faults.push(fault);
                     }
+                    Effect::Preflight { cluster, preflight } => {
+                        let result = self.agents.get_mut(&cluster).and_then(|agent| agent.check(&preflight));
+                        events.extend(result.map(|result| Event::Agent(FromAgent::Preflight { cluster, result })));
+                    }
+                    Effect::Survivals(survivals) => self.survivals.extend(survivals),
                     Effect::StepDown => {}
                 }
             }
@@ -428,6 +442,14 @@ impl Agent {
     /// Says its capacity again.
     pub fn forget(&mut self) {
         self.sketch = None;
+    }
+
+    fn check(&mut self, preflight: &Preflight) -> Option<PreflightResult> {
+        self.preflights.push(preflight.clone());
+        let mut missing = preflight.needs.clone();
+        missing.retain(|need| !self.provided.contains(&need.name.name));
+        let outcome = if missing.is_empty() { PreflightOutcome::Passed } else { PreflightOutcome::Missing(missing) };
+        (self.up && !self.is_old).then_some(PreflightResult { id: preflight.id, outcome })
     }
 
     fn carry_out(&mut self, work: &Work, slices: &Slices) {

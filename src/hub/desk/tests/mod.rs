@@ -96,7 +96,7 @@ impl World {
             match effect {
                 outpost::Effect::Rule { session, ruling } => self.rulings.push((replica, session, ruling)),
                 outpost::Effect::CutOff(cut_off) => self.cut_off.push(cut_off),
-                outpost::Effect::Beats(_) => {}
+                outpost::Effect::Beats(_) | outpost::Effect::Preflight { .. } | outpost::Effect::Survivals(_) => {}
             }
         }
     }
@@ -182,6 +182,35 @@ fn sketch(sequence: u64) -> FromAgent {
 fn report(application: &str, generation: u64) -> FromAgent {
     let report = Report { application: application.into(), cluster: eu(), generation, ..Report::default() };
     FromAgent::Report { cluster: eu(), report: report.into() }
+}
+
+#[test]
+fn a_preflight_goes_only_to_the_stream_of_its_cluster() {
+    let mut world = World::new();
+    world.claim(1, 7, &"us".into(), "a", 1);
+    world.claim(2, 9, &eu(), "b", 1);
+    let told = FromDesk::Preflight { session: 9, preflight: Default::default() };
+    let (now, mut desk) = (world.now(), world.desk.take().expect("a leader"));
+    let mut sent = |cluster| desk.step(now, leader::Event::Preflight(cluster, Default::default()));
+    assert_eq!(sent(eu()), [leader::Effect::Tell(world.lines[&2], told)]);
+    assert_eq!(sent("ap".into()), []);
+}
+
+#[test]
+fn every_replica_learns_of_survivals_also_if_it_connects_later() {
+    use crate::model::{condition::Truth, survival::Survival};
+    let mut world = World::new();
+    let result = |name: &str, ms| {
+        let checked_at = Timestamp::from_millis(ms);
+        vec![(name.into(), Survival { status: Truth::True, message: "us".into(), checked_at, observed_generation: 1 })]
+    };
+    let (now, mut desk) = (world.now(), world.desk.take().expect("a leader"));
+    let (old, new) = (result("deleted", 0), result("web", 90_000_000));
+    desk.step(now, leader::Event::Survivals(old));
+    let told = |replica| leader::Effect::Tell(world.lines[&replica], FromDesk::Survivals(new.clone()));
+    assert_eq!(desk.step(now, leader::Event::Survivals(new.clone())), [told(1), told(2)]);
+    let begin = leader::Event::Said(world.lines[&2], ToDesk::Begin { sessions: Vec::new() });
+    assert_eq!(desk.step(now, begin), [told(2)]);
 }
 
 #[test]

@@ -42,7 +42,7 @@ const SOON: Duration = Duration::from_secs(30);
 struct Hub {
     leadership: watch::Sender<Leadership>,
     post: Post,
-    rulings: mpsc::UnboundedReceiver<(u64, Ruling)>,
+    rulings: mpsc::UnboundedReceiver<(u64, post::ToSession)>,
     beats: Beats,
 }
 
@@ -129,6 +129,7 @@ impl Group {
                 reception,
                 doors: Some(Arc::new(lobby)),
                 beats: beats.clone(),
+                survivals: Default::default(),
                 stop: stop.clone(),
             };
             tokio::spawn(post::run(config, ends));
@@ -192,7 +193,10 @@ impl Group {
 
     async fn ruling(&mut self, at: ReplicaId) -> (u64, Ruling) {
         let hub = self.hubs.get_mut(&at).expect("a replica");
-        tokio::time::timeout(SOON, hub.rulings.recv()).await.expect("soon").expect("a ruling")
+        match tokio::time::timeout(SOON, hub.rulings.recv()).await.expect("soon").expect("a ruling") {
+            (session, post::ToSession::Ruling(ruling)) => (session, ruling),
+            other => panic!("{other:?}"),
+        }
     }
 
     /// A stream at a replica that acts for the cluster.
@@ -284,7 +288,7 @@ async fn two_clones_at_two_replicas_are_frozen() {
         rulings.len() == 2
     })
     .await;
-    assert_eq!(rulings, [(2, 5, Ruling::Frozen), (3, 5, Ruling::Frozen)]);
+    assert_eq!(rulings, [2, 3].map(|at| (at, 5, post::ToSession::Ruling(Ruling::Frozen))));
     until("it is stored", async || {
         let entry = group.store.get(&keys::key(&CLUSTER, "", "eu")).await.expect("a read").expect("the cluster");
         object::decode(&entry.value).expect("an object")["metadata"]["annotations"][FROZEN].is_string()
