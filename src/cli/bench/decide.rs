@@ -14,14 +14,13 @@ use tokio::time::sleep;
 
 use super::{
     Row,
-    hub::{Hub, application, applications, create, each, get},
+    hub::{self, CLUSTERS, Hub, applications, create, each, get},
     members::{Members, Orders, name},
 };
 
 const NAMESPACE: &str = "bench";
-const CLUSTERS: &str = "/apis/hub.hanse.dev/v1alpha1/clusters";
 const CREATES_AT_ONCE: usize = 16;
-const REPLICAS: u32 = 4;
+const REPLICAS: usize = 4;
 /// Between looks at the store's revision.
 const LOOK: Duration = Duration::from_millis(5);
 /// Nothing comes any more when nothing came for so long.
@@ -38,7 +37,8 @@ pub async fn run(directory: &Path, clusters: usize, count: usize) -> anyhow::Res
     cordon(&hub, clusters, true).await?;
     let client = hub.client();
     each(count, CREATES_AT_ONCE, move |number| {
-        let (client, object) = (client.clone(), divided(&format!("app-{number:05}")));
+        let object = hub::placed(&format!("app-{number:05}"), REPLICAS, &json!({ "mode": "Divided" }));
+        let client = client.clone();
         async move { create(&client, &applications(NAMESPACE), &object).await }
     })
     .await?;
@@ -61,14 +61,6 @@ pub async fn run(directory: &Path, clusters: usize, count: usize) -> anyhow::Res
         ("hub_cpu_us_per_decision".to_owned(), json!(used.cpu_ms * 1000 / (placed as u64).max(1))),
         ("hub_writes_per_decision".to_owned(), json!(writes as f64 / (placed as f64).max(1.0))),
     ]))
-}
-
-fn divided(name: &str) -> Value {
-    let policies = json!([{ "name": "spread", "type": "placement", "properties": { "mode": "Divided" } }]);
-    let mut application = application(name, &policies);
-    application["spec"]["components"][0]["traits"] =
-        json!([{ "type": "scaler", "properties": { "replicas": REPLICAS } }]);
-    application
 }
 
 async fn cordon(hub: &Hub, clusters: usize, cordoned: bool) -> anyhow::Result<()> {

@@ -22,6 +22,9 @@ use crate::{
 };
 
 pub const SOON: Duration = Duration::from_secs(120);
+pub const CLUSTERS: &str = "/apis/hub.hanse.dev/v1alpha1/clusters";
+/// What is measured may leave agents no time to be heard, and some measurements stop them.
+const LONG_GRACE: Duration = Duration::from_secs(120);
 const APPLICATIONS: &str = "/apis/core.oam.dev/v1beta1";
 const HUB: &str = "/apis/hub.hanse.dev/v1alpha1";
 
@@ -32,12 +35,12 @@ pub struct Hub {
     client: Client,
     address: String,
     peer_address: String,
+    grace: Duration,
 }
 
-fn spawn(directory: &Path, data: &Path, address: &str, peer_address: &str) -> anyhow::Result<Process> {
+fn spawn(directory: &Path, data: &Path, address: &str, peer_address: &str, grace: Duration) -> anyhow::Result<Process> {
     let data = data.to_str().context("a directory's name that is not UTF-8")?;
-    // What is measured may leave agents no time to be heard, and some measurements stop them.
-    let grace = ["--grace-seconds", "120"];
+    let grace = ["--grace-seconds", &grace.as_secs().to_string()];
     let arguments = ["hub", "--dir", data, "--listen", address, "--peer-listen", peer_address].into_iter().chain(grace);
     let arguments: Vec<&str> = arguments.collect();
     Process::start("hub", directory, &arguments)
@@ -46,15 +49,20 @@ fn spawn(directory: &Path, data: &Path, address: &str, peer_address: &str) -> an
 impl Hub {
     /// Starts one in a process of its own, with an empty store under `directory`, and waits until it is ready.
     pub async fn start(directory: &Path) -> anyhow::Result<Self> {
+        Self::start_with(directory, LONG_GRACE).await
+    }
+
+    /// The same with this silence after which a cluster is Unknown.
+    pub async fn start_with(directory: &Path, grace: Duration) -> anyhow::Result<Self> {
         let address = format!("127.0.0.1:{}", free_port()?);
         // The same after a restart, or the hub would have to write down where it is now.
         let peer_address = format!("127.0.0.1:{}", free_port()?);
         let data = directory.join("hub");
-        let process = spawn(directory, &data, &address, &peer_address)?;
+        let process = spawn(directory, &data, &address, &peer_address, grace)?;
         let kubeconfig = data.join("admin.kubeconfig");
         until("the hub's kubeconfig", SOON, async || Ok(kubeconfig.try_exists()?)).await?;
         let client = client(&kubeconfig).await?;
-        let hub = Self { url: format!("https://{address}"), process, data, client, address, peer_address };
+        let hub = Self { url: format!("https://{address}"), process, data, client, address, peer_address, grace };
         hub.wait_until_it_answers().await?;
         Ok(hub)
     }
@@ -68,7 +76,7 @@ impl Hub {
     pub fn begin_again(&mut self, directory: &Path) -> anyhow::Result<()> {
         let logs = directory.join("again");
         std::fs::create_dir_all(&logs)?;
-        self.process = spawn(&logs, &self.data, &self.address, &self.peer_address)?;
+        self.process = spawn(&logs, &self.data, &self.address, &self.peer_address, self.grace)?;
         Ok(())
     }
 
@@ -134,7 +142,7 @@ impl Hub {
     /// Waits until that many clusters are ready.
     pub async fn wait_for_clusters(&self, count: usize) -> anyhow::Result<()> {
         until("all clusters to be ready", SOON, async || {
-            let list = get(&self.client, &format!("{HUB}/clusters")).await?;
+            let list = get(&self.client, CLUSTERS).await?;
             let ready = |cluster: &&Value| {
                 cluster["status"]["conditions"].as_array().is_some_and(|conditions| {
                     conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
@@ -193,6 +201,15 @@ pub fn application(name: &str, policies: &Value) -> Value {
         "metadata": { "name": name },
         "spec": { "components": [{ "name": name, "type": "webservice", "properties": properties }], "policies": policies },
     })
+}
+
+/// One web server of so many replicas, with these properties of the policy `placement`.
+pub fn placed(name: &str, replicas: usize, placement: &Value) -> Value {
+    let mut application =
+        application(name, &json!([{ "name": "spread", "type": "placement", "properties": placement }]));
+    application["spec"]["components"][0]["traits"] =
+        json!([{ "type": "scaler", "properties": { "replicas": replicas } }]);
+    application
 }
 
 /// In every cluster.

@@ -117,6 +117,11 @@ impl Members {
         self.process.usage()
     }
 
+    /// Sends a signal by name, such as `STOP`, to all agents and members.
+    pub async fn signal(&self, name: &str) -> anyhow::Result<()> {
+        self.process.signal(name).await
+    }
+
     /// Stops all agents in order, so that the hub keeps their clusters for some minutes.
     pub async fn stop(self) -> anyhow::Result<()> {
         let Self { mut process, stdin, .. } = self;
@@ -174,8 +179,8 @@ async fn follow_orders() -> anyhow::Result<()> {
             told: told.clone(),
             writes: writes.clone(),
         };
-        let (joining, stop) = (joining.clone(), stop.clone());
-        members.spawn(async move { member.run(&joining, stop).await.with_context(|| name(number)) });
+        let (joining, stop, name) = (joining.clone(), stop.clone(), member.token.name.clone());
+        members.spawn(async move { member.run(&joining, stop).await.context(name) });
     }
     loop {
         tokio::select! {
@@ -223,7 +228,8 @@ struct Member {
 
 impl Member {
     async fn run(self, joining: &tokio::sync::Semaphore, stop: CancellationToken) -> anyhow::Result<()> {
-        let name = name(self.number);
+        // Tokens are named after their clusters.
+        let name = self.token.name.clone();
         let config = Config::uniform(&name, "bench", NODES, NODE_CPU_MILLI, NODE_MEMORY_BYTES);
         let cluster = SimulatedCluster::new(config, Timestamp(jiff::Timestamp::now()));
         let keep = Arc::new(Memory::default());

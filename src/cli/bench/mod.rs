@@ -17,6 +17,7 @@ mod agent;
 mod control_plane;
 mod decide;
 mod deliver;
+mod failover;
 mod hub;
 mod leader_loss;
 mod list;
@@ -89,6 +90,8 @@ enum Area {
     Store(store::Options),
     /// Time without writes after the leader of three replicas is lost, and the number of acknowledged writes that are lost.
     LeaderLoss(leader_loss::Options),
+    /// Time from the loss of a cluster until its replicas are ready elsewhere, false failovers, and the cost of heartbeats.
+    Failover(failover::Options),
     /// Time from the start of a hub with a full store until it serves, and until all agents are connected.
     Restart {
         #[arg(long, default_value_t = 1000)]
@@ -149,6 +152,7 @@ impl Area {
             Self::List { .. } => "list",
             Self::Store(_) => "store",
             Self::LeaderLoss(_) => "leader-loss",
+            Self::Failover(_) => "failover",
             Self::Restart { .. } => "restart",
             Self::Placement { .. } => "placement",
             Self::Replan { .. } => "replan",
@@ -236,6 +240,7 @@ async fn measure(area: &Area, directory: &std::path::Path) -> anyhow::Result<Fig
         Area::List { objects, watchers } => rows.extend(list::run(&place()?, *objects, *watchers).await?),
         Area::Store(options) => rows.extend(store::run(&place()?, options).await?),
         Area::LeaderLoss(options) => rows.extend(leader_loss::run(&place()?, options).await?),
+        Area::Failover(options) => rows.extend(failover::run(&place()?, options).await?),
         Area::Restart { applications, members } => {
             rows.push(restart::run(&place()?, *applications, *members).await?);
         }

@@ -37,7 +37,7 @@ const DIRECT_AT_ONCE: usize = 8;
 const KIND_PATH: &str = "/apis/apps/v1";
 
 /// A control plane and its agent.
-struct Member {
+pub struct Member {
     plane: ControlPlane,
     agent: Agent,
 }
@@ -121,7 +121,8 @@ fn row(system: &str, members: usize) -> Row {
     row
 }
 
-async fn join(hub: &Hub, directory: &Path, count: usize) -> anyhow::Result<Vec<Member>> {
+/// Starts so many members, and waits until the hub says that all are ready.
+pub async fn join(hub: &Hub, directory: &Path, count: usize) -> anyhow::Result<Vec<Member>> {
     let programs = programs().await?;
     let etcd = ControlPlane::start_etcd(&programs, directory).await?;
     let tokens = hub.invite((0..count).map(name)).await?;

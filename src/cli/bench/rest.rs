@@ -13,9 +13,9 @@ use super::{
 
 pub const NAMESPACE: &str = "bench";
 /// Creating is not what is measured.
-const CREATES_AT_ONCE: usize = 16;
+pub const CREATES_AT_ONCE: usize = 16;
 /// Statuses, capacity and events of the last changes are written by then.
-const SETTLING: Duration = Duration::from_secs(45);
+pub const SETTLING: Duration = Duration::from_secs(45);
 
 pub async fn run(directory: &Path, count: usize, members: usize, seconds: u64) -> anyhow::Result<Row> {
     let hub = Hub::start(directory).await?;
