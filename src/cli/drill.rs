@@ -1,4 +1,7 @@
-//! `hanse drill`: which replicas would move, and which would not fit, if clusters were lost. Nothing is written.
+//! `hanse drill`: which replicas would move, and which would not fit, if clusters were lost. Nothing is written,
+//! except with `--for-real`.
+
+mod real;
 
 use std::{collections::BTreeSet, io::Write, path::PathBuf, process::ExitCode};
 
@@ -14,7 +17,7 @@ use crate::{
         eligibility::fleet::label_of,
         whatif::drill::{self, Drill},
     },
-    kinds::DRILL_REVIEW,
+    kinds::{DRILL_REVIEW, drill::duration_ms},
     model::{Timestamp, Uid, application::ClusterSet, selector::LabelSelector},
 };
 
@@ -28,6 +31,14 @@ pub struct Args {
     /// Read the fleet from a file instead of a hub: the output of `kubectl get clusters,applications -A -o yaml`
     #[arg(long, value_name = "FLEET.yaml")]
     fleet: Option<PathBuf>,
+
+    /// Have the hub treat the clusters as silent, so that they fail over, and report what happened
+    #[arg(long, requires = "lasts_ms", conflicts_with = "fleet")]
+    for_real: bool,
+
+    /// Time after which the hub ends the drill, e.g. 10m; at most 2h
+    #[arg(long = "for", value_name = "TIME", requires = "for_real", value_parser = duration_ms)]
+    lasts_ms: Option<u64>,
 
     #[arg(short = 'o', long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -47,6 +58,9 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         None => args.connection.open().await?.review(&DRILL_REVIEW, "", &json!({"lose": sets})).await?,
     };
+    if let (true, Some(lasts_ms)) = (args.for_real, args.lasts_ms) {
+        return real::run(&args.connection.open().await?, told, lasts_ms, args.output).await;
+    }
     let text = match args.output {
         Output::Json => serde_json::to_string_pretty(&told)?,
         Output::Table => told::drill(&told),

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::admin::{Admin, Connection, Subject, if_found, is_temporary};
 use crate::{
     flow::failover::{off_statement, owner_of_data},
-    kinds::{APPLICATION, CLUSTER, cluster::FAILOVER_ANNOTATION},
+    kinds::{APPLICATION, CLUSTER, cluster::FAILOVER_ANNOTATION, drill::DrillRequest},
     model::{
         Application, Cluster, ObjectName,
         failover::{FailoverAnswer, FailoverRequest},
@@ -91,6 +91,7 @@ async fn lose(admin: &Admin, name: &str, is_off: bool) -> anyhow::Result<ExitCod
     let Some(off) = off_statement(&cluster) else {
         bail!("the agent of cluster {name} is heard, so the cluster is not lost; to empty it: hanse drain {name}");
     };
+    ensure!(!is_off || DrillRequest::of(&cluster.metadata).is_none(), "cluster {name} is in a drill, and is not off");
     let value = if is_off { off.as_str() } else { "true" };
     admin.patch(&CLUSTER, name, &json!({"metadata": {"annotations": {FAILOVER_ANNOTATION: value}}})).await?;
     println!(

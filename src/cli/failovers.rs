@@ -54,7 +54,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Output::Table => {
             print_list(&clusters, &incidents);
             let first = if args.cluster.is_some() { 0 } else { incidents.len() - 1 };
-            incidents[first..].iter().for_each(print_time_line);
+            incidents[first..].iter().for_each(|listed| print_time_line(listed.cluster, listed.incident));
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -86,7 +86,7 @@ fn print_list(clusters: &[Cluster], incidents: &[Listed<'_>]) {
             decided_by.to_owned(),
             incident.applications.to_string(),
             incident.stand_ins.to_string(),
-            incident.grade.map_or("-".into(), |grade| format!("{grade:?}")),
+            incident.grade.map_or(if incident.drill { "Drill" } else { "-" }.into(), |grade| format!("{grade:?}")),
         ]
     };
     print_lines([head.map(str::to_owned).into()].into_iter().chain(incidents.iter().map(line)).collect());
@@ -96,7 +96,8 @@ fn print_list(clusters: &[Cluster], incidents: &[Listed<'_>]) {
     println!("\nIn total: {}, {}", counted(losses, "failover"), counted(false_alarms, "false alarm"));
 }
 
-fn print_time_line(&Listed { cluster, incident, .. }: &Listed<'_>) {
+/// One line for each step, with the time since the beginning.
+pub fn print_time_line(cluster: &str, incident: &Incident) {
     println!("\nTime line of {cluster}, from {}:", incident.began);
     let line = |IncidentStep { at, reason, message }: &IncidentStep| {
         vec![format!("  +{}", human_duration(at.millis_since(incident.began))), reason.clone(), message.clone()]

@@ -86,9 +86,14 @@ struct Run {
     #[arg(long, hide = true)]
     stop_with_stdin: bool,
 
-    /// Silence after which a cluster is Unknown, in seconds
-    #[arg(long, value_name = "SECONDS", hide = true)]
-    grace_seconds: Option<u64>,
+    /// Silence after which a cluster is Unknown (at least 7), and the unit of all times of a failover
+    #[arg(long, value_name = "SECONDS", hide = true, value_parser = grace)]
+    grace_seconds: Option<Duration>,
+}
+
+fn grace(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().filter(|seconds| (0.1..=3600.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or("expected a number between 0.1 and 3600")
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -132,8 +137,8 @@ impl Run {
         if let Some(seconds) = self.agent_certificate_seconds {
             config.agent_certificate_lifetime = Duration::from_secs(seconds);
         }
-        if let Some(seconds) = self.grace_seconds {
-            config.grace = Duration::from_secs(seconds);
+        if let Some(grace) = self.grace_seconds {
+            config.grace = grace;
         }
         let stop = async {
             match self.stop_with_stdin {

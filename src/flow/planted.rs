@@ -6,6 +6,34 @@ use std::cell::Cell;
 pub enum Bug {
     /// This postcondition of the solver is violated.
     Postcondition(&'static str),
+    /// A lost cluster loses the replicas that others replace.
+    LostEvicted,
+    /// No replica of a lost cluster is replaced.
+    NothingReplaced,
+    /// `mode: Never` has no effect.
+    NeverIgnored,
+    /// An Application that runs in one cluster moves as early as a divided one.
+    SingleMovesEarly,
+    /// Applications with data fail over without a user.
+    DataMoves,
+    /// So do DaemonSets.
+    DaemonSetMoves,
+    /// Stand-ins preempt from the beginning.
+    PreemptsEarly,
+    /// A cluster counts again as soon as it is ready.
+    ReturnsEarly,
+    /// Stand-ins never end.
+    StandInsStay,
+    /// A cluster that is heard but not ready counts as lost.
+    DegradedIsLost,
+    /// The brake ends as soon as most clusters are heard again.
+    BrakeEndsEarly,
+    /// The brake ignores that most clusters are silent.
+    BrakeIgnoresMost,
+    /// The brake ignores that a whole region is silent.
+    BrakeIgnoresRegion,
+    /// The brake ignores other failovers.
+    BrakeIgnoresPause,
     /// Replicas leave a cluster before their replacements are healthy.
     HealthIgnored,
     /// Removals are never too many for a confirmation.
@@ -35,6 +63,7 @@ impl Drop for Planted {
     }
 }
 
-pub(crate) fn is_planted(bug: Bug) -> bool {
+/// Always false without the feature `planted`.
+pub fn is_planted(bug: Bug) -> bool {
     cfg!(any(test, feature = "planted")) && PLANTED.get() == Some(bug)
 }

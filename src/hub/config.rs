@@ -35,7 +35,7 @@ pub struct Config {
     pub reads: Reads,
     /// Of agents' certificates. Hours, not days: renewal costs one call.
     pub agent_certificate_lifetime: Duration,
-    /// Silence of this length makes a cluster Unknown.
+    /// Silence of this length makes a cluster Unknown, but not before 7 seconds. All times of a failover are multiples of it.
     pub grace: Duration,
     pub storage: Storage,
 }

@@ -63,6 +63,8 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 /// their own choice, so the loss of one machine on either side is no silence. A process whose hub replica lost power gives
 /// its stream up after 6 s and tries the next one within another second.
 pub const CLUSTER_GRACE: Duration = Duration::from_secs(10);
+/// A shorter grace only shortens the times of a failover: agents do not beat or reconnect faster.
+pub const CLUSTER_SILENCE_MIN: Duration = Duration::from_secs(7);
 
 /// How many connections a port keeps of each kind of peer (`listen::places`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

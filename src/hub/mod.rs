@@ -134,6 +134,7 @@ impl Hub {
         let settings = control::Settings {
             metrics: metrics.clone(),
             grace_ms: config.grace.as_millis() as u64,
+            silence_ms: config.grace.max(limits::CLUSTER_SILENCE_MIN).as_millis() as u64,
             plugins: Some(config.dir.join("plugins")),
             ..Default::default()
         };

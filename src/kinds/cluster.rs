@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{
     Backing, Column, ColumnType, Hooks, Kind, NameRule, Origin, Scope, Status, Verb, age,
     application::condition,
+    drill::{self, DRILL_ANNOTATION, DRILL_AUTHOR_ANNOTATION},
     metadata, name,
     schema::{Format, Schema},
     text_at,
@@ -74,6 +75,7 @@ pub fn cluster() -> Kind {
                 prepare(new, old, origin);
                 vec![]
             },
+            check: drill::check,
             ..Hooks::default()
         },
     }
@@ -84,6 +86,7 @@ pub fn cluster() -> Kind {
 fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) {
     rename_policy(new, old);
     date_taints(new, old, origin);
+    drill::date(new, old, origin);
     sign(
         new,
         old,
@@ -94,6 +97,7 @@ fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) {
     sign(new, old, origin, evicting_taints, [TAINT_AUTHOR_ANNOTATION, TAINT_TRACE_ANNOTATION]);
     let words = [
         (FORGET_ANNOTATION, FORGET_AUTHOR_ANNOTATION),
+        (DRILL_ANNOTATION, DRILL_AUTHOR_ANNOTATION),
         (CONFIRM_ANNOTATION, CONFIRM_AUTHOR_ANNOTATION),
         (FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION),
     ];
@@ -419,7 +423,7 @@ pub(super) fn text_column(
     Column { name, type_: ColumnType::String, description, priority, cell }
 }
 
-fn condition_of<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
+pub(super) fn condition_of<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
     object["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == type_)
 }
 

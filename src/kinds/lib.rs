@@ -11,6 +11,7 @@ use hanse_model as model;
 pub mod application;
 pub mod cluster;
 mod core;
+pub mod drill;
 mod fleet;
 mod grant;
 pub mod metadata;

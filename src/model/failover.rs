@@ -138,6 +138,9 @@ pub struct FailoverState {
     /// When stand-ins were last added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moved: Option<Timestamp>,
+    /// They were added for a drill, so the next move does not have to wait.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub moved_in_drill: bool,
     /// The clusters that they were added for, as long as these count as lost.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub moved_from: BTreeSet<Uid>,

@@ -31,6 +31,9 @@ pub struct Occurrences {
 pub struct Incident {
     /// The last heartbeat before the incident.
     pub began: Timestamp,
+    /// The cluster was heard, and counted as silent because a user requested a drill.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
     /// Absent while the brake holds the failover back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_over: Option<Timestamp>,

@@ -3,7 +3,10 @@
 //! Without a user's request one cluster at a time fails over, and only while the leader hears most of the others: if many
 //! are silent, the network or the hub is the likely cause, and moving would harm. The loss of a region waits for a user, too.
 
-use crate::model::text::named;
+use crate::{
+    model::text::named,
+    planted::{Bug, is_planted},
+};
 
 /// One of this many clusters may fail over within the pause, and at least one.
 const CLUSTERS_PER_FAILOVER: usize = 50;
@@ -34,20 +37,23 @@ pub fn objection(surroundings: &Surroundings) -> Option<String> {
     if *all == 0 {
         return Some("there is no other cluster".into());
     }
-    if heard * 2 <= *all {
+    if heard * 2 <= *all && !is_planted(Bug::BrakeIgnoresMost) {
         let silent = all - heard;
         return Some(format!(
             "{silent} of {all} other clusters are silent as well: the network or the hub may be the cause"
         ));
     }
-    if *were_most_silent {
+    if *were_most_silent && !is_planted(Bug::BrakeEndsEarly) && !is_planted(Bug::BrakeIgnoresMost) {
         return Some("most clusters were silent a moment ago".into());
     }
-    if let Some((region, Census { all: 1.., heard: 0 })) = region {
+    if let Some((region, Census { all: 1.., heard: 0 })) = region
+        && !is_planted(Bug::BrakeIgnoresRegion)
+    {
         return Some(format!("all clusters of the region {region} are silent"));
     }
     let most = ((all + 1) / CLUSTERS_PER_FAILOVER).max(1);
-    (failed_over.len() >= most).then(|| format!("{} failed over a short time ago", named(failed_over)))
+    (failed_over.len() >= most && !is_planted(Bug::BrakeIgnoresPause))
+        .then(|| format!("{} failed over a short time ago", named(failed_over)))
 }
 
 #[cfg(test)]

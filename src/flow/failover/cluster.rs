@@ -4,16 +4,20 @@
 
 use super::{
     brake::{self, Census, Surroundings},
-    times::{LONG_GRACES, SHORT_GRACES, patience_ms, probation_ms},
+    times::{FINAL_GRACES, LONG_GRACES, SHORT_GRACES, patience_ms, probation_ms},
 };
 use crate::{
-    kinds::cluster::{FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION},
+    kinds::{
+        cluster::{FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION},
+        drill::DrillRequest,
+    },
     model::{
         Cluster, Timestamp,
         cluster::{AWAITING_CONFIRMATION, FAILED_OVER, READY, UNREACHABLE},
         condition::Truth,
         time::human_duration,
     },
+    planted::{Bug, is_planted},
 };
 
 const RETURNING: &str = "Returning";
@@ -48,6 +52,8 @@ pub enum Contact {
 pub struct Watched<'a> {
     pub now: Timestamp,
     pub grace_ms: u64,
+    /// However short the grace: clusters that were cut off together are all Unreachable before the brake counts them.
+    pub patience_ms_min: u64,
     /// As it is stored.
     pub cluster: &'a Cluster,
     pub contact: Contact,
@@ -118,7 +124,7 @@ impl Watched<'_> {
 
     /// The silence after which this cluster fails over.
     pub fn patience_ms(&self) -> u64 {
-        patience_ms(self.grace_ms, &self.cluster.status.failovers, self.now)
+        patience_ms(self.grace_ms, &self.cluster.status.failovers, self.now).max(self.patience_ms_min)
     }
 
     /// For how long a cluster that has failed over counts as silent; `None` while it is heard.
@@ -134,7 +140,14 @@ impl Watched<'_> {
         };
         // A user knows that it is lost: nothing has to be waited for.
         let requested_ms = self.requested_by().map_or(0, |_| LONG_GRACES * self.grace_ms);
-        Some(self.silent_ms.max(stored_ms).max(requested_ms))
+        // A drill never lasts long enough to preempt.
+        let most_ms = self.drilled_by().map_or(u64::MAX, |_| (FINAL_GRACES - 1) * self.grace_ms);
+        Some(self.silent_ms.max(stored_ms).max(requested_ms).min(most_ms))
+    }
+
+    /// The user for whose drill the cluster counts as silent.
+    pub fn drilled_by(&self) -> Option<&str> {
+        DrillRequest::of(&self.cluster.metadata).map(|drill| drill.author)
     }
 
     /// The user who says that the cluster is lost.
@@ -170,8 +183,9 @@ impl Watched<'_> {
     fn overdue(&self, surroundings: &Surroundings) -> Verdict {
         let Some(why) = brake::objection(surroundings) else {
             let (silence, Census { all, heard }) = (human_duration(self.silent_ms), surroundings.others);
+            let verb = if self.drilled_by().is_some() { "counted" } else { "received" };
             return lost(format!(
-                "the hub received no heartbeat for {silence}, and heard {heard} of {all} other clusters"
+                "the hub {verb} no heartbeat for {silence}, and heard {heard} of {all} other clusters"
             ));
         };
         Verdict {
@@ -182,7 +196,11 @@ impl Watched<'_> {
     }
 
     fn returning(&self) -> Verdict {
-        let probation_ms = probation_ms(self.grace_ms, &self.cluster.status.failovers);
+        let probation_ms = match () {
+            () if is_planted(Bug::ReturnsEarly) => 0,
+            () if is_planted(Bug::StandInsStay) => u32::MAX.into(),
+            () => probation_ms(self.grace_ms, &self.cluster.status.failovers),
+        };
         match self.ready_ms().map(|ready_ms| probation_ms.saturating_sub(ready_ms)) {
             Some(0) => Verdict { phase: Some(FailoverPhase::Returned), ..Verdict::default() },
             valid_ms => {

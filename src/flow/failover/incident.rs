@@ -76,10 +76,17 @@ fn begin(watched: &Watched<'_>, impact: &Impact, history: &mut FailoverHistory) 
     }
     history.incidents.drain(..history.incidents.len().saturating_sub(INCIDENTS_MAX - 1));
     let (applications, pods) = (counted(impact.applications, "Application"), counted(impact.ready_pods, "ready pod"));
-    let message = format!("last heartbeat; the cluster ran {applications} with {pods}");
+    let cause = watched.drilled_by().map_or("last heartbeat".to_owned(), |user| format!("{user} began a drill"));
+    let message = format!("{cause}; the cluster ran {applications} with {pods}");
     // The condition `Ready` has caused the event of this step already.
     let steps = vec![IncidentStep { at: began, reason: "ClusterSilent".into(), message }];
-    Incident { began, applications: impact.applications, steps, ..Incident::default() }
+    Incident {
+        began,
+        drill: watched.drilled_by().is_some(),
+        applications: impact.applications,
+        steps,
+        ..Incident::default()
+    }
 }
 
 /// The open incident while steps are added; `history` is without it.
@@ -97,14 +104,16 @@ impl Draft<'_> {
         match verdict.phase {
             Some(FailoverPhase::Waiting) => self.step(true, "FailoverWaits", message),
             Some(FailoverPhase::Lost) => {
-                self.history.losses.add(watched.now);
-                let silence = Silence { since: watched.silent_since(), ready_pods: self.impact.ready_pods };
-                self.incident.ungraded.get_or_insert(silence);
+                if watched.drilled_by().is_none() {
+                    self.history.losses.add(watched.now);
+                    let silence = Silence { since: watched.silent_since(), ready_pods: self.impact.ready_pods };
+                    self.incident.ungraded.get_or_insert(silence);
+                }
                 if before == Some(FailoverPhase::Returning) {
                     return self.step(true, "LostAgain", message);
                 }
                 self.incident.failed_over = Some(watched.now);
-                self.incident.requested_by = watched.requested_by().map(str::to_owned);
+                self.incident.requested_by = watched.requested_by().or(watched.drilled_by()).map(str::to_owned);
                 self.step(true, "FailedOver", message);
             }
             Some(FailoverPhase::Returning) => self.step(false, "ClusterReturning", message),

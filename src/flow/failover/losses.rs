@@ -81,6 +81,7 @@ pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     let (mut lost, mut next_ms) = (BTreeMap::new(), None);
     let rest_ms = state
         .moved
+        .filter(|_| !state.moved_in_drill)
         .map_or(0, |moved| (REST_GRACES * evidence.grace_ms).saturating_sub(problem.now.millis_since(moved)));
     for (&cluster, known) in &clusters {
         let mut loss = None;

@@ -39,6 +39,8 @@ mod waits;
 pub struct FailoverInputs {
     /// The stored state, with what has been requested and heard since.
     pub state: FailoverState,
+    /// All lost clusters of the Application are in a drill.
+    pub is_drill: bool,
     /// When a loss has lasted long enough for more to move: decide again then.
     pub until: Option<Timestamp>,
     /// By cluster: pods of stand-ins that count against [`pace::STARTING_MAX`] for this Application. `None`: no limit, for
@@ -62,6 +64,7 @@ pub(crate) fn conclude(fleet: &Fleet, problem: &Problem, solution: &mut Solution
     };
     if !stand_ins.iter().all(is_known) {
         state.moved = Some(problem.now);
+        state.moved_in_drill = problem.failover.is_drill;
         state.moved_from.extend(problem.replaced().into_keys());
     }
     state.returning.retain(|cluster| stand_ins.iter().any(|stand_in| stand_in.lost == *cluster));

@@ -12,6 +12,7 @@ use crate::{
         failover::{FailoverMode, FailoverPolicy, FailoverState},
         revision::RenderedComponent,
     },
+    planted::{Bug, is_planted},
 };
 
 /// Why a component of a lost cluster does not run elsewhere. Of several reasons, the first one counts.
@@ -63,7 +64,7 @@ pub fn waits<'c>(
     cluster: &Uid,
 ) -> BTreeMap<&'c str, Wait> {
     let is_requested = state.requested.contains(cluster);
-    let has_data = components.iter().any(RenderedComponent::may_have_data);
+    let has_data = components.iter().any(RenderedComponent::may_have_data) && !is_planted(Bug::DataMoves);
     let spread = |component: &RenderedComponent| policies.spread(&component.name).1;
     let together = || components.iter().filter(|component| spread(component) == Spread::Single);
     // At a request, a DaemonSet goes along with the workloads that it would hold back.
@@ -73,7 +74,7 @@ pub fn waits<'c>(
         let is_copy = spread(component) == Spread::Duplicated && !policies.is_spread(&component.name);
         let goes_along = takes_all && spread(component) == Spread::Single;
         let reasons = [
-            (Wait::Never, policy.mode() == FailoverMode::Never),
+            (Wait::Never, policy.mode() == FailoverMode::Never && !is_planted(Bug::NeverIgnored)),
             (Wait::NoOtherCluster, is_copy && (component.demand.is_some() || !may_run_twice(component))),
             (Wait::Fenced, is_fenced && !state.off.contains_key(cluster)),
             (Wait::Data, has_data && !is_requested),
@@ -101,7 +102,7 @@ fn runs_once(component: &RenderedComponent) -> bool {
 
 fn has_daemon_set(component: &RenderedComponent) -> bool {
     let mut kinds = component.manifests.iter().map(|manifest| &manifest.object.gvk);
-    kinds.any(|gvk| gvk.group == "apps" && gvk.kind == "DaemonSet")
+    kinds.any(|gvk| gvk.group == "apps" && gvk.kind == "DaemonSet") && !is_planted(Bug::DaemonSetMoves)
 }
 
 /// The kind of an object whose deletion may delete data: a custom kind, or a StatefulSet that does not retain its volumes.

@@ -29,6 +29,7 @@ use crate::{
         placement::{Placement, Row, Share, Why},
         revision::RenderedComponent,
     },
+    planted::{Bug, is_planted},
 };
 
 /// How a lost cluster counts.
@@ -160,7 +161,7 @@ impl Counted {
         scaled::restore_copies(problem, &self.problem.components, solution);
         let is_there = |row: &&Row| fleet.get(&row.cluster).is_some_and(|known| !known.deleting);
         for row in rows().filter(is_there) {
-            if let Some(hidden) = self.hidden.get(&row.cluster) {
+            if let Some(hidden) = self.hidden.get(&row.cluster).filter(|_| !is_planted(Bug::LostEvicted)) {
                 restore_row(problem, row, hidden, solution);
             }
         }
@@ -252,9 +253,9 @@ fn hidden(problem: &Problem, previous: &Placement) -> Hidden {
     let Ok(policies) = Policies::read(&problem.policies) else { return Hidden::new() };
     let policy = problem.failover_policy();
     let moves = |component: &RenderedComponent, loss: Loss| match policies.spread(&component.name).1 {
-        Spread::Divided if component.replicas.is_some() => true,
+        Spread::Divided if component.replicas.is_some() => !is_planted(Bug::NothingReplaced),
         Spread::Divided | Spread::Duplicated => policies.is_spread(&component.name),
-        Spread::Single => loss >= Loss::Long,
+        Spread::Single => loss >= Loss::Long || is_planted(Bug::SingleMovesEarly),
     };
     let is_lost = |cluster: &Uid| problem.lost.get(cluster).is_some_and(|loss| *loss != Loss::Left);
     let is_silent = |cluster: &Uid| problem.lost.get(cluster).is_some_and(|loss| loss.is_silent());

@@ -82,7 +82,7 @@ struct Site<'a> {
 impl<'a> Site<'a> {
     fn of(fleet: &Fleet, problem: &Problem, row: &'a Row) -> Self {
         let known = fleet.get(&row.cluster);
-        let is_heard = known.is_some_and(|known| !known.silent);
+        let is_heard = known.is_some_and(|known| !known.silent) || is_planted(Bug::LostEvicted);
         let report = problem.reports.get(&row.cluster).filter(|_| is_heard).map(AsRef::as_ref);
         let reported = row.components.keys().map(|name| (name.as_str(), Reported::of(row, report, name)));
         Self {

@@ -80,7 +80,7 @@ impl Member {
 
     /// Whether its agent may still come to say what is free.
     pub fn is_awaited(&self, now: Now, settings: &Settings) -> bool {
-        self.sketch.is_none() && now.monotonic_ms < self.liveness.unheard_until_ms(settings.grace_ms)
+        self.sketch.is_none() && now.monotonic_ms < self.liveness.unheard_until_ms(settings.silence_ms)
     }
 }
 
@@ -197,6 +197,7 @@ impl Controller {
             self.settling.note(now.monotonic_ms);
         }
         self.reservations.mark_stale(uid);
+        self.on_drill(now, &stored.view);
         self.on_truth(now, uid);
         self.on_failover(now, uid);
         match known {
@@ -306,6 +307,7 @@ impl Controller {
         }
         let is_answered = self.confirm_removals(now, uid, &stored.view);
         let mut object = stored.object();
+        self.settle_drill(now, &stored.view, &mut object);
         let failover = self.settle_incident(now, &stored.view, &mut object);
         let sketched = self.write_status(now, uid, (&stored.view, failover), &mut object);
         if is_answered && let Some(annotations) = object::annotations_mut(&mut object) {

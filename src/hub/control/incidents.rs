@@ -25,6 +25,7 @@ use crate::{
         cluster::{FAILED_OVER, REGION_LABEL},
     },
     store::object,
+    wire::limits::BEAT_INTERVAL_MS,
 };
 
 /// The stand-ins of an incident are counted this long after a change, so that many changes cost one count.
@@ -62,6 +63,7 @@ impl Controller {
         Some(Watched {
             now: now.wall,
             grace_ms: self.settings.grace_ms,
+            patience_ms_min: self.settings.silence_ms + 2 * BEAT_INTERVAL_MS,
             cluster,
             contact: match member.state {
                 State::Awaited => Contact::Awaited,
@@ -69,7 +71,7 @@ impl Controller {
                 State::Stopped => Contact::Stopped,
                 State::Unreachable => Contact::Unreachable,
             },
-            last_beat: member.liveness.heard.map(|(_, at)| at),
+            last_beat: member.liveness.last_beat(),
             silent_ms: member.liveness.silent_ms(now.monotonic_ms),
         })
     }
@@ -81,7 +83,7 @@ impl Controller {
         let verdict = watched.judge(|| self.surroundings(now.monotonic_ms, view));
         let is_lost = verdict.phase.is_some_and(FailoverPhase::is_failed_over);
         let is_requested = watched.requested_by().is_some();
-        if is_lost && !is_requested && !self.failover.is_lost(uid) {
+        if is_lost && !is_requested && watched.drilled_by().is_none() && !self.failover.is_lost(uid) {
             // The next cluster may be judged before this verdict is stored.
             self.failover.pauses_ms.insert(uid.clone(), now.monotonic_ms + PAUSE_GRACES * self.settings.grace_ms);
         }
@@ -182,7 +184,7 @@ impl Controller {
         })
     }
 
-    fn look_at_cluster(&mut self, now: Now, uid: &Uid, in_ms: Option<u64>) {
+    pub(super) fn look_at_cluster(&mut self, now: Now, uid: &Uid, in_ms: Option<u64>) {
         let Some(at_ms) = in_ms.map(|in_ms| now.monotonic_ms + in_ms) else { return };
         let due = self.clusters_due.entry(uid.clone()).or_insert(at_ms);
         *due = at_ms.min(*due);

@@ -5,8 +5,9 @@
 //! no replica is Degraded, and one where no replica takes works is Inactive. All of them get nothing new and keep what they
 //! have. Clocks of members play no part.
 
-use super::{Controller, clusters::Member};
+use super::{Controller, clusters::Member, drills::DrillClock};
 use crate::{
+    flow::planted::{Bug, is_planted},
     model::{
         Condition, Now, Timestamp, Uid,
         cluster::{AGENT_INACTIVE, AGENT_STOPPED, ClusterStatus, DEGRADED, Facts, READY, UNREACHABLE},
@@ -40,6 +41,8 @@ pub struct Liveness {
     /// What the session said last of the API server; its beats do not repeat it.
     session_fault: Option<String>,
     api: Api,
+    /// While it is set, the cluster counts as silent whatever is heard.
+    pub drill: Option<DrillClock>,
 }
 
 /// What replicas say of the member's API server.
@@ -94,10 +97,23 @@ impl Liveness {
 
     /// For how long nothing was heard, or waited for where nothing was heard yet.
     pub fn silent_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.heard.map_or(self.awaited_ms, |(heard_ms, _)| heard_ms))
+        let unheard_ms = now_ms.saturating_sub(self.heard.map_or(self.awaited_ms, |(heard_ms, _)| heard_ms));
+        self.drill.map_or(unheard_ms, |drill| drill.age_ms(now_ms))
+    }
+
+    /// The last sign of life that counts.
+    pub fn last_beat(&self) -> Option<Timestamp> {
+        self.drill.map(|drill| drill.began).or(self.heard.map(|(_, at)| at))
     }
 
     pub fn state(&self, now_ms: u64, grace_ms: u64) -> State {
+        match self.drill {
+            Some(drill) if drill.age_ms(now_ms) >= grace_ms => State::Unreachable,
+            _ => self.real_state(now_ms, grace_ms),
+        }
+    }
+
+    fn real_state(&self, now_ms: u64, grace_ms: u64) -> State {
         let is_degraded = matches!(self.api, Api::Away { from_ms, .. } if from_ms <= now_ms);
         let silent_ms = self.heard.map(|(heard_ms, _)| now_ms.saturating_sub(heard_ms));
         let is_silent = silent_ms.map_or(now_ms >= self.unheard_until_ms(grace_ms), |ms| ms >= grace_ms);
@@ -132,7 +148,10 @@ impl Liveness {
     /// `api_fault` is why the API server does not answer the replica; empty while it does. A grace only delays the end of
     /// `Ready`: a cluster that was not ready is not ready again before a session, or an API server that answers, proves it.
     fn hear(&mut self, now: Now, api_fault: &str, stopping: bool, grace_ms: u64, stored: Option<&Condition>) {
-        let before = self.state(now.monotonic_ms, grace_ms);
+        if !api_fault.is_empty() && is_planted(Bug::DegradedIsLost) {
+            return;
+        }
+        let before = self.real_state(now.monotonic_ms, grace_ms);
         let was_inactive = match self.heard {
             // What ran out while nothing was heard says nothing.
             Some((heard_ms, _)) => self.acted.is_some_and(|(_, until_ms)| until_ms <= heard_ms),
@@ -166,7 +185,7 @@ impl Liveness {
             Some(at) => format!("since {at}"),
             None => "by the replica of the hub that leads".to_owned(),
         };
-        let heard = since(self.heard.map(|(_, at)| at));
+        let heard = since(self.last_beat());
         Some(match (state, &self.api) {
             (State::Awaited, _) => return None,
             (State::Degraded, Api::Away { since, fault, .. }) => {
@@ -182,6 +201,9 @@ impl Liveness {
             (State::Stopped, _) => {
                 let message = format!("the agent was stopped and has not been heard {heard}; {KEPT}");
                 (Truth::Unknown, AGENT_STOPPED, message)
+            }
+            (State::Unreachable, _) if self.drill.is_some() => {
+                (Truth::Unknown, UNREACHABLE, format!("the agent counts as silent {heard}, when a drill began; {KEPT}"))
             }
             (State::Unreachable, _) => {
                 (Truth::Unknown, UNREACHABLE, format!("the agent has not been heard {heard}; {KEPT}"))
@@ -240,7 +262,7 @@ impl Controller {
     fn hear(&mut self, now: Now, cluster: &Uid, hear: impl FnOnce(&mut Liveness, u64, Option<&Condition>)) {
         let stored = self.index.clusters.get(cluster).and_then(|stored| stored.view.status.conditions.get(READY));
         let member = self.members.entry(cluster.clone()).or_default();
-        hear(&mut member.liveness, self.settings.grace_ms, stored);
+        hear(&mut member.liveness, self.settings.silence_ms, stored);
         self.look_at(now, cluster);
     }
 
@@ -249,7 +271,7 @@ impl Controller {
         if now.monotonic_ms < self.silence_check_ms {
             return;
         }
-        let grace_ms = self.settings.grace_ms;
+        let grace_ms = self.settings.silence_ms;
         self.note_silence(now.monotonic_ms);
         self.silence_check_ms = now.monotonic_ms + (grace_ms / 10).max(1);
         let is_other = |member: &Member| member.liveness.state(now.monotonic_ms, grace_ms) != member.state;
@@ -260,9 +282,9 @@ impl Controller {
         self.members.retain(|uid, member| member.state != State::Unreachable || clusters.contains_key(uid));
     }
 
-    fn look_at(&mut self, now: Now, cluster: &Uid) {
+    pub(super) fn look_at(&mut self, now: Now, cluster: &Uid) {
         let Some(member) = self.members.get_mut(cluster) else { return };
-        let state = member.liveness.state(now.monotonic_ms, self.settings.grace_ms);
+        let state = member.liveness.state(now.monotonic_ms, self.settings.silence_ms);
         if std::mem::replace(&mut member.state, state) != state {
             member.ready_since_ms = (state == State::Ready).then_some(now.monotonic_ms);
             self.clusters_due.insert(cluster.clone(), now.monotonic_ms);

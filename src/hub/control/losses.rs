@@ -30,6 +30,8 @@ impl Controller {
             is_to_be_left: &is_to_be_left,
         };
         let mut problem = assess(problem, &evidence);
+        problem.failover.is_drill =
+            problem.lost.iter().all(|(cluster, loss)| !loss.is_silent() || self.is_drilled(cluster));
         problem.failover.preferred = self.stand_ins.of_namespace(&application.metadata.namespace, problem.lost.keys());
         problem
     }
@@ -51,13 +53,14 @@ impl Controller {
         })
     }
 
-    /// The user who said during this silence of a cluster that it is off.
+    /// The user who said during this silence of a cluster that it is off. A cluster in a drill is not.
     fn off_by(&self, cluster: &Uid) -> Option<String> {
         let view = &self.index.clusters.get(cluster)?.view;
         let annotation = |key: &str| view.metadata.annotations.get(key);
         let is_off =
             *annotation(FAILOVER_ANNOTATION)? == off_statement(view)? && !self.members.get(cluster)?.is_heard();
-        is_off.then(|| annotation(FAILOVER_AUTHOR_ANNOTATION).map_or("a user", String::as_str).to_owned())
+        (is_off && !self.is_drilled(cluster))
+            .then(|| annotation(FAILOVER_AUTHOR_ANNOTATION).map_or("a user", String::as_str).to_owned())
     }
 
     /// Events about answers to requests, about fences, and about what `mode: Observe` would do.

@@ -64,6 +64,7 @@ mod brake;
 mod clusters;
 mod deletion;
 mod draining;
+mod drills;
 mod driver;
 mod expiry;
 mod figures;
@@ -197,8 +198,11 @@ pub enum FromAgent {
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Silence of this length makes a cluster Unreachable; other times follow from it (`liveness`).
+    /// The unit of all times of a failover.
     pub grace_ms: u64,
+    /// Silence of this length makes a cluster Unreachable; other times follow from it (`liveness`). It equals the grace, unless
+    /// that is too short for the interval of heartbeats.
+    pub silence_ms: u64,
     /// Where the sockets of placement plug-ins are.
     pub plugins: Option<PathBuf>,
     /// The leader's key and the revision at which this process wrote it; compared in every transaction.
@@ -209,7 +213,8 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { grace_ms: CLUSTER_GRACE.as_millis() as u64, plugins: None, leader: None, metrics: Arc::default() }
+        let grace_ms = CLUSTER_GRACE.as_millis() as u64;
+        Self { grace_ms, silence_ms: grace_ms, plugins: None, leader: None, metrics: Arc::default() }
     }
 }
 

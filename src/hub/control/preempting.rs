@@ -22,6 +22,7 @@ use crate::{
     flow::{
         eligibility::{Candidate, Fleet, policies::Policies},
         observe::Reported,
+        planted::{Bug, is_planted},
         runs,
         schedule::{Eviction, Evictions, Loss, PreemptionCandidate, Reasons, Solution, preempt, solve_with},
         slice,
@@ -199,7 +200,11 @@ impl Controller {
         let own = if lacks { self.left_by_edit(matter, solution) } else { Vec::new() };
         // The loss of a cluster costs other Applications nothing at first.
         let preempts = lacks
-            && matter.problem.lost.values().all(|loss| matches!(loss, Loss::Final | Loss::Left))
+            && matter
+                .problem
+                .lost
+                .values()
+                .all(|loss| matches!(loss, Loss::Final | Loss::Left) || is_planted(Bug::PreemptsEarly))
             && self.index.classes.preempts(&spec.policies)
             && self.index.lower(self.index.priority(uid)).next().is_some();
         let known = matter.problem.previous.as_deref().map(|previous| previous.claims.as_slice()).unwrap_or_default();

@@ -3,6 +3,7 @@
 mod binding;
 mod braking;
 mod drain;
+mod drills;
 mod edits;
 mod endpoints;
 mod failover;
@@ -17,6 +18,7 @@ mod inquiries;
 mod limits;
 mod liveness;
 mod neighbours;
+mod outages;
 mod preempting;
 mod priorities;
 mod profiles;

@@ -43,7 +43,7 @@ impl Checker {
     /// A turn wants to write, so many milliseconds after it began by its own clock. Rule 4: it gives every cluster a fresh
     /// term of grace.
     pub fn proposed(&mut self, now_ms: u64, turn: u64, age_ms: u64, transaction: &Transaction) {
-        if age_ms >= control::Settings::default().grace_ms {
+        if age_ms >= control::Settings::default().silence_ms {
             return;
         }
         let clusters = keys::prefix(&kinds::CLUSTER, None);

@@ -109,7 +109,7 @@ impl World {
         let mut settings = control::Settings::default();
         let first = self.check.turns.is_empty();
         if self.settings.mutant == Some(Mutant::GraceNotFresh) && !first {
-            settings.grace_ms = 1_000;
+            settings.silence_ms = 1_000;
         }
         let reign = Reign { replica: process.id, key: revision, began_ms: self.now_ms, fresh: BTreeSet::new() };
         self.check.turns.insert(number, reign);

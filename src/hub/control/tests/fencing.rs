@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
+    drills::drill,
     failover_policy::{MINUTE, total},
     failover_requests::{clusters, lose, message, request, runs_elsewhere, with_extra, world},
     priorities,
@@ -148,6 +149,15 @@ fn rule_05_a_statement_that_a_cluster_is_off_does_not_hold_for_its_next_silence(
     world.settle();
     world.agent("eu").up = false;
     world.pass(6 * MINUTE);
+    assert_eq!(copies(&world), ["eu"]);
+}
+
+#[test]
+fn rule_05_a_cluster_in_a_drill_is_not_off() {
+    let (mut world, _) = running();
+    drill(&mut world, "10m");
+    world.pass(MINUTE);
+    say_off(&mut world, "eu");
     assert_eq!(copies(&world), ["eu"]);
 }
 
