@@ -30,6 +30,8 @@ const EXAMPLES: [(&str, &str); 4] = [
     ("shop.yaml", include_str!("../../docs/examples/shop.yaml")),
     ("raw.yaml", include_str!("../../docs/examples/raw.yaml")),
 ];
+/// Silence after which a cluster is Unknown here: short, so that one sees it happen, and longer than a beat.
+const GRACE: Duration = Duration::from_secs(7);
 /// How often the table is brought up to date.
 const REFRESH: Duration = Duration::from_millis(500);
 
@@ -60,7 +62,8 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let screen = Screen::new(args.json, std::io::stdout().is_terminal());
     let home = Home::open(args.dir.as_deref())?;
-    let stage = Stage::open(home.path(), usize::from(args.members), screen).await?;
+    let grace = if args.once { tour::GRACE } else { GRACE };
+    let stage = Stage::open(home.path(), usize::from(args.members), grace, screen).await?;
     // Ctrl-C ends either part; what was started is stopped in order all the same.
     let (mut stage, outcome) = interruptible(stage, &args, home.is_temporary()).await;
     stage.close().await;

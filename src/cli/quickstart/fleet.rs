@@ -120,6 +120,13 @@ impl Member {
         Ok(())
     }
 
+    /// Ends both replicas of the agent without a goodbye to the hub; the member goes on by itself.
+    pub async fn kill(&mut self) {
+        let Some((_, agent)) = self.agent.take() else { return };
+        agent.abort();
+        let _aborted = agent.await;
+    }
+
     /// Stops the agent; the member goes on by itself.
     pub async fn stop(&mut self) {
         let Some((stop, agent)) = self.agent.take() else { return };

@@ -143,7 +143,7 @@ impl Replica {
         let mut command = Command::new(program);
         let [listen, peer_listen] = &self.addresses;
         command.args(["hub", "--listen", listen, "--peer-listen", peer_listen, "--stop-with-stdin"]);
-        command.arg("--grace-seconds").arg(self.grace.as_secs().to_string()).arg("--dir").arg(&self.dir);
+        command.arg("--grace-seconds").arg(self.grace.as_secs_f64().to_string()).arg("--dir").arg(&self.dir);
         if let Some(invitation) = invitation {
             command.args(["--join", invitation]);
         }

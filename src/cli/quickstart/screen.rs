@@ -70,8 +70,17 @@ impl Picture {
 
     /// Ready and desired replicas of a component over all clusters.
     pub fn total(&self, application: &str, component: &str) -> (u64, u64) {
-        let lines = self.lines.iter().filter(|line| line.application == application && line.component == component);
-        lines.flat_map(|line| line.cells.values()).fold((0, 0), |(a, b), (ready, desired)| (a + ready, b + desired))
+        self.cells(application, component).fold((0, 0), |(a, b), (_, (ready, desired))| (a + ready, b + desired))
+    }
+
+    /// Ready replicas of a component by cluster.
+    pub fn ready_replicas(&self, application: &str, component: &str) -> BTreeMap<String, u64> {
+        self.cells(application, component).map(|(cluster, (ready, _))| (cluster.clone(), *ready)).collect()
+    }
+
+    fn cells(&self, application: &str, component: &str) -> impl Iterator<Item = (&String, &(u64, u64))> {
+        let line = self.lines.iter().find(|line| line.application == application && line.component == component);
+        line.into_iter().flat_map(|line| &line.cells)
     }
 
     fn json(&self) -> Value {

@@ -18,8 +18,6 @@ use super::{
 };
 use crate::kinds::{self, application::LAST_APPLIED_ANNOTATION};
 
-/// Silence after which a cluster is Unknown here: short, so that one sees it happen, and longer than a beat.
-const GRACE: Duration = Duration::from_secs(7);
 /// How long attached clusters have to confirm that everything is removed.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(30);
 /// Nothing that is waited for may take longer.
@@ -41,8 +39,8 @@ pub struct Stage {
 
 impl Stage {
     /// Starts the hub; nothing has joined yet.
-    pub async fn open(dir: &Path, members: usize, screen: Screen) -> anyhow::Result<Self> {
-        let replicas = Replicas::start(dir, GRACE).await.context("the hub does not start")?;
+    pub async fn open(dir: &Path, members: usize, grace: Duration, screen: Screen) -> anyhow::Result<Self> {
+        let replicas = Replicas::start(dir, grace).await.context("the hub does not start")?;
         let fleet_dir = dir.join("members");
         let kubeconfigs = replicas.kubeconfigs();
         Ok(Self {

@@ -1,11 +1,15 @@
 //! The tour: what hanse does, step by step, each checked by itself.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use super::{
+    fleet::Member,
     screen::Picture,
     stage::{POLL, STEP_MAX, Stage},
 };
@@ -13,8 +17,15 @@ use crate::{
     agent::cluster::OWNER_LABEL,
     kinds,
     model::{GroupVersionKind, ObjectName, ObjectRef},
+    sim::member::Counts,
 };
 
+/// A hundredth of the default, so that the tour can wait for a failover and for its end.
+pub const GRACE: Duration = Duration::from_millis(100);
+const TIMES: &str = "times are shortened: a cluster fails over after 11 s instead of 30 s, and gets its workloads back \
+    after 6 s instead of 10 min";
+/// Replicas of web in Application shop, after it was scaled up.
+const REPLICAS: u64 = 18;
 /// Long enough for an agent that would rewrite something to have done it.
 const SILENCE: Duration = Duration::from_secs(2);
 
@@ -23,6 +34,7 @@ pub async fn run(stage: &mut Stage, attach: &[String]) -> bool {
     let started = Instant::now();
     let url = stage.urls.join(", ");
     stage.screen.note(&format!("started a hub with three replicas at {url}; the member clusters are simulated"));
+    stage.screen.note(TIMES);
     macro_rules! steps {
         ($($title:literal => $step:expr;)*) => {$(
             let begun = Instant::now();
@@ -42,8 +54,18 @@ pub async fn run(stage: &mut Stage, attach: &[String]) -> bool {
         "example Applications run" => apply(stage);
         "replicas are divided by free capacity" => divided(stage);
         "drift is repaired" => drift(stage);
-        "scaling up uses free capacity" => scale(stage, 18);
-        "a disconnected cluster keeps its workloads" => silence(stage);
+        "scaling up uses free capacity" => scale(stage, REPLICAS);
+    }
+    match Loss::choose(stage) {
+        Some(loss) => {
+            steps! {
+                "replicas of a lost cluster run elsewhere" => loss.begin(stage);
+                "they come home when the cluster is back" => loss.end(stage);
+            }
+        }
+        None => stage.screen.note("failover is not shown: it needs two simulated clusters that run Application shop"),
+    }
+    steps! {
         "the hub survives a crash of its leader" => kill_leader(stage);
         "a restart of the hub changes nothing" => restart(stage);
         "deleting removes all objects" => delete(stage);
@@ -76,7 +98,7 @@ async fn divided(stage: &Stage) -> anyhow::Result<String> {
     let line = picture.lines.iter().find(|line| line.application == "shop").context("Application shop is missing")?;
     let simulated = stage.members.iter().filter(|member| member.simulated.is_some());
     let told = simulated.filter_map(|member| line.cells.get(&member.name)).map(|(_, desired)| desired).sum::<u64>();
-    let deployed = deployed(stage, "web");
+    let deployed: u64 = deployed(stage, "web").values().sum();
     ensure!(deployed == told, "the member clusters have {deployed} replicas of web, but the hub shows {told}");
     Ok(line.sum.clone())
 }
@@ -110,19 +132,60 @@ async fn scale(stage: &Stage, replicas: u64) -> anyhow::Result<String> {
     Ok(line.sum.clone())
 }
 
-/// An agent stops; its cluster runs on, and is welcome again.
-async fn silence(stage: &mut Stage) -> anyhow::Result<String> {
-    let last = stage.members.iter().rposition(|member| member.simulated.is_some()).context("no simulated cluster")?;
-    let (name, urls) = (stage.members[last].name.clone(), stage.urls.clone());
-    let (before, (_, deletes)) = (deployed(stage, "web"), stage.member_writes());
-    stage.members[last].stop().await;
-    stage.until("the cluster is Unknown", |picture| picture.ready(&name) == Some("Unknown")).await?;
-    stage.members[last].start(&urls)?;
-    stage.until("the cluster is Ready again", |picture| picture.ready(&name) == Some("True")).await?;
-    stage.until("everything runs again", Picture::is_running).await?;
-    ensure!(deployed(stage, "web") == before, "replicas changed while {name} was disconnected");
-    ensure!(stage.member_writes().1 == deletes, "an object was deleted while {name} was disconnected");
-    Ok(format!("{name} was disconnected; no replica was moved or removed"))
+/// The loss of one simulated cluster.
+struct Loss {
+    /// Index of the member.
+    lost: usize,
+    /// Requests that its agent had sent to it before.
+    writes: Counts,
+    /// Replicas of web by simulated cluster, before.
+    home: BTreeMap<String, u64>,
+}
+
+impl Loss {
+    /// The last simulated cluster that runs web; `None` if no other one does.
+    fn choose(stage: &Stage) -> Option<Self> {
+        let home = deployed(stage, "web");
+        let lost = stage.members.iter().rposition(|member| home.contains_key(&member.name))?;
+        let writes = stage.members[lost].simulated.as_ref()?.counts();
+        (home.len() > 1).then_some(Self { lost, writes, home })
+    }
+
+    async fn begin(&self, stage: &mut Stage) -> anyhow::Result<String> {
+        stage.members[self.lost].kill().await;
+        let name = &stage.members[self.lost].name;
+        stage.until("the cluster is Unknown", |picture| picture.ready(name) == Some("Unknown")).await?;
+        let elsewhere = |picture: &Picture| {
+            let mut ready = picture.ready_replicas("shop", "web");
+            ready.remove(name);
+            ready
+        };
+        let is_whole = |picture: &Picture| elsewhere(picture).values().sum::<u64>() == REPLICAS;
+        let picture = stage.until("all replicas of web are ready in other clusters", is_whole).await?;
+        Ok(format!("{name} is lost; web runs in {}", in_words(&elsewhere(&picture))))
+    }
+
+    async fn end(&self, stage: &mut Stage) -> anyhow::Result<String> {
+        stage.members[self.lost].start(&stage.urls)?;
+        let Member { name, simulated, .. } = &stage.members[self.lost];
+        stage.until("the cluster is Ready again", |picture| picture.ready(name) == Some("True")).await?;
+        let is_home = |picture: &Picture| {
+            picture.is_running()
+                && picture.total("shop", "web") == (REPLICAS, REPLICAS)
+                && deployed(stage, "web") == self.home
+        };
+        let picture = stage.until("web runs where it ran before", is_home).await?;
+        let writes = simulated.as_ref().map(|cluster| cluster.counts()).unwrap_or_default();
+        let is_untouched = (writes.changes, writes.deletes) == (self.writes.changes, self.writes.deletes);
+        ensure!(is_untouched, "objects in {name} were changed");
+        let ready = in_words(&picture.ready_replicas("shop", "web"));
+        Ok(format!("web runs in {ready} again; nothing in {name} was changed"))
+    }
+}
+
+/// `eu (3), us (2)`.
+fn in_words(replicas: &BTreeMap<String, u64>) -> String {
+    replicas.iter().map(|(cluster, count)| format!("{cluster} ({count})")).collect::<Vec<_>>().join(", ")
 }
 
 /// Its process is gone without a word. What it had acknowledged is there, writes go on, and no member is touched.
@@ -191,12 +254,14 @@ async fn revisions(stage: &Stage) -> anyhow::Result<Vec<Value>> {
     Ok(applications.iter().map(|application| application["metadata"]["resourceVersion"].clone()).collect())
 }
 
-/// Replicas of a Deployment over all simulated members, as the members have them.
-fn deployed(stage: &Stage, name: &str) -> u64 {
+/// Replicas of a Deployment in each simulated member that has it.
+fn deployed(stage: &Stage, name: &str) -> BTreeMap<String, u64> {
     let object = deployment(name);
-    let clusters = stage.members.iter().filter_map(|member| member.simulated.as_ref());
-    let found = clusters.filter_map(|cluster| cluster.read(|member| member.get(&object)));
-    found.filter_map(|object| object["spec"]["replicas"].as_u64()).sum()
+    let replicas = |member: &Member| {
+        let found = member.simulated.as_ref()?.read(|member| member.get(&object))?;
+        Some((member.name.clone(), found["spec"]["replicas"].as_u64()?))
+    };
+    stage.members.iter().filter_map(replicas).collect()
 }
 
 fn deployment(name: &str) -> ObjectRef {
