@@ -15,6 +15,8 @@ mod mistakes;
 #[cfg(test)]
 mod mutant;
 #[cfg(test)]
+mod outage;
+#[cfg(test)]
 mod script;
 #[cfg(test)]
 mod story;

@@ -425,6 +425,7 @@ mod tests {
         a_job_with_other_pods_is_replaced
         a_running_job_ends_where_it_began
         mass_removal_is_held
+        long_names_do_not_collide
         a_renamed_component_waits_for_its_successor
         a_renamed_object_waits_for_its_successor
         an_object_moves_to_another_component

@@ -1,7 +1,7 @@
 //! Random stories: a fleet, people who change their minds, and everything that can fail, from one seed.
 //!
-//! A story has these parts: people and faults at once; everything healed; faults alone, in which nothing may be evicted
-//! or scaled but what stands in for a lost cluster; everything healed again; in some stories, a cluster that is lost for
+//! A story has these parts: people and faults at once; everything healed; faults alone, in which nothing is removed
+//! from a cluster that has not been heard since; everything healed again; in some stories, a cluster that is lost for
 //! minutes and comes back; after that nothing may be written any more.
 
 use serde_json::{Value, json};
@@ -351,6 +351,11 @@ impl Story {
     }
 }
 
+/// The value of an environment variable.
+pub fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
+
 pub fn deployment(name: &str) -> ObjectRef {
     ObjectRef { gvk: GroupVersionKind::new("apps", "v1", "Deployment"), name: ObjectName::new("default", name) }
 }
@@ -369,10 +374,6 @@ mod tests {
     const SHARDS: u64 = 2;
     /// A story of a federation costs as much as so many of replicas alone.
     const COST: u64 = 100;
-
-    fn number(variable: &str) -> Option<u64> {
-        std::env::var(variable).ok()?.parse().ok()
-    }
 
     fn complain(seed: u64, world: &World) -> String {
         let violations = world.check.violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n  ");

@@ -10,6 +10,9 @@ use crate::{
     store::Change,
 };
 
+/// A leader knows by then that a cluster is silent.
+const UNHEARD_MS: u64 = 20_000;
+
 impl Checker {
     pub(super) fn note_leaving(&mut self, now_ms: u64, application: &Uid, change: &Change) {
         for head in [&change.previous, &change.current].into_iter().filter_map(read) {
@@ -56,6 +59,16 @@ impl Checker {
             self.taken_out.push((new.cluster.clone(), new.application_uid.clone(), manifest.component.clone()));
         }
         let meant_ms = self.handing.changed_ms(&new.application_uid).max(self.last_intent_ms);
+        // Rule 1: whatever the placement gives as a reason, only a user takes something from a cluster that is not heard.
+        let heard_ms = self.heard.get(&new.cluster).copied().unwrap_or_default();
+        let is_unheard = now_ms > heard_ms + UNHEARD_MS && heard_ms > meant_ms + INTENT_MS;
+        if (after < before || same.is_none()) && is_unheard {
+            let (application, cluster, object) = (&new.application, &new.cluster, &manifest.object);
+            let what = format!(
+                "{application}: {object} was reduced in {cluster}, which has not been heard since {heard_ms} ms"
+            );
+            self.violate(now_ms, 1, what);
+        }
         if after < before && !is_edited && now_ms > meant_ms.max(left_ms) + INTENT_MS {
             let (application, cluster, object) = (&new.application, &new.cluster, &manifest.object);
             let what =

@@ -157,6 +157,11 @@ impl World {
         self.after(delay, Happening::LinkTick { at, life });
     }
 
+    /// Sets the wall clock of an agent forward, or back.
+    pub fn step_clock(&mut self, at: At, step_ms: i64) {
+        self.sites[at].skew_ms += step_ms;
+    }
+
     /// The agent asks whether its member's API server answers.
     pub(super) fn probe(&mut self, at: At) {
         let site = &self.sites[at];
