@@ -125,7 +125,7 @@ pub enum Part {
 }
 
 impl Part {
-    const ALL: [Part; 4] = [Part::ApiServer, Part::ControllerManager, Part::Scheduler, Part::Kwok];
+    pub const ALL: [Part; 4] = [Part::ApiServer, Part::ControllerManager, Part::Scheduler, Part::Kwok];
 
     fn program(self) -> &'static str {
         match self {
@@ -204,11 +204,17 @@ impl Member {
     /// Starts what does not run, all of it or a part that was killed, and waits until the cluster works.
     #[track_caller]
     pub fn start(&mut self) {
+        self.start_parts(&Part::ALL);
+    }
+
+    /// The same for some parts only, in this order.
+    #[track_caller]
+    pub fn start_parts(&mut self, parts: &[Part]) {
         // Starting is bound by the CPU: two at a time take as long each as both in turn.
         static STARTING: Mutex<()> = Mutex::new(());
         let _alone = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
         self.parts.retain(|_, process| process.ended().is_none());
-        for part in Part::ALL {
+        for &part in parts {
             if self.parts.contains_key(&part) {
                 continue;
             }

@@ -25,6 +25,14 @@ impl Deployed {
     /// Joins `member` as `cluster` and waits until the hub has heard all about it.
     #[track_caller]
     pub fn join(federation: &Federation, member: &Member, cluster: &str) -> Deployed {
+        let deployed = Deployed::begin_to_join(federation, member, cluster);
+        federation.wait_for_cluster(cluster, "Ready");
+        deployed
+    }
+
+    /// Starts both replicas and does not wait.
+    #[track_caller]
+    pub fn begin_to_join(federation: &Federation, member: &Member, cluster: &str) -> Deployed {
         let invitation = federation.invite(cluster, &["--auto-approve"]);
         let Processes { manifests, arguments } = deploy::processes(&invitation.hub, &invitation.token, cluster);
         let apply = ["apply", "--server-side", "--force-conflicts", "-f", "-"];
@@ -43,7 +51,6 @@ impl Deployed {
         config["users"][0]["user"] = json!({ "token": token.trim() });
         std::fs::write(&deployed.kubeconfig, config.to_string()).expect("write a kubeconfig");
         (0..2).for_each(|replica| deployed.start(member, replica));
-        federation.wait_for_cluster(cluster, "Ready");
         deployed
     }
 
@@ -62,6 +69,11 @@ impl Deployed {
     #[track_caller]
     pub fn kill(&mut self, replica: usize) {
         self.replicas[replica].take().expect("the replica runs").kill();
+    }
+
+    /// Of the replicas that were started.
+    pub fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.replicas.iter().flatten().map(Process::id)
     }
 
     /// Whether both processes run, without having been started anew.

@@ -1,4 +1,5 @@
-//! What lies between the replicas of a hub: each is reached through a door, which can be shut for one of the others.
+//! What lies between the replicas of a hub: each is reached through a door, which can be shut for one of the others. Agents
+//! can reach the replicas through doors too: each of their processes then has an index like a replica.
 //!
 //! A shut door lets nothing through and tells nobody: bytes stay where they are until it opens again, as packets that are sent
 //! again and again. What comes through is told apart by the process at the other end of the connection.

@@ -11,6 +11,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::control_plane::Member;
+use crate::doors::Doors;
+use crate::group::REPLICAS;
 use crate::kubectl::{Call, Kubectl, kubectl};
 use crate::network::free_port;
 use crate::process::Process;
@@ -27,7 +29,9 @@ const SECONDS_MAX: &str = "60";
 pub struct Federation {
     /// What people and agents call the hub.
     pub url: String,
-    /// Written by the hub at its first start.
+    /// Where the hub listens: the admin does not pass its door, if it has one.
+    direct_url: String,
+    /// A copy of what the hub writes at its first start.
     pub kubeconfig: PathBuf,
     directory: PathBuf,
     flags: Vec<String>,
@@ -79,27 +83,65 @@ impl Federation {
     /// A running hub that listens on `host`, with more flags.
     #[track_caller]
     pub fn start_with(host: Ipv4Addr, flags: &[&str]) -> Federation {
-        let mut federation = Federation::prepare(host, flags);
+        let mut federation = Federation::prepare(host, |port| port, flags);
         federation.start_hub();
         federation
     }
 
-    /// One more replica of a hub, started on what `hanse hub invite` printed.
+    /// Three replicas of one hub, of which two follow the third. With `doors`, agents reach each replica through the door of its
+    /// index.
     #[track_caller]
-    pub fn start_replica(invitation: &str) -> Federation {
-        let mut federation = Federation::prepare(Ipv4Addr::LOCALHOST, &[]);
-        federation.start_hub_once(&["--join", invitation]);
-        federation
+    pub fn start_replicas(doors: Option<&Doors>, flags: &[&str]) -> Vec<Federation> {
+        let mut hubs: Vec<Federation> = Vec::new();
+        for at in 0..REPLICAS {
+            let outside = |port| doors.map_or(port, |doors| doors.make(at, port));
+            let mut hub = Federation::prepare(Ipv4Addr::LOCALHOST, outside, flags);
+            match hubs.first().map(|first| first.hanse_json(&["hub", "invite"])) {
+                Some(printed) => hub.start_hub_once(&["--join", printed["token"].as_str().expect("a token")]),
+                None => hub.start_hub(),
+            }
+            hubs.push(hub);
+        }
+        hubs[0].wait_until_two_follow();
+        hubs
     }
 
-    fn prepare(host: Ipv4Addr, flags: &[&str]) -> Federation {
+    /// `outside` gives the port that the hub advertises for the one that it listens on.
+    fn prepare(host: Ipv4Addr, outside: impl FnOnce(u16) -> u16, flags: &[&str]) -> Federation {
         let directory = run::current().new_directory("hub");
-        let address = format!("{host}:{}", free_port());
-        let (url, peer) = (format!("https://{address}"), format!("127.0.0.1:{}", free_port()));
+        let port = free_port();
+        let (address, peer) = (format!("{host}:{port}"), format!("127.0.0.1:{}", free_port()));
+        let (url, direct_url) = (format!("https://{host}:{}", outside(port)), format!("https://{address}"));
         let mut all = ["--listen", &address, "--advertise", &url, "--peer-listen", &peer].map(str::to_owned).to_vec();
         all.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let kubeconfig = directory.join("data/admin.kubeconfig");
-        Federation { url, kubeconfig, directory, flags: all, hub: None }
+        let kubeconfig = directory.join("admin.kubeconfig");
+        Federation { url, direct_url, kubeconfig, directory, flags: all, hub: None }
+    }
+
+    /// Names of the replicas with this role, as this replica sees it.
+    fn replicas(&self, role: &str) -> Vec<Value> {
+        let status: Value =
+            serde_json::from_str(&self.hanse(&["hub", "status", "-o", "json"]).stdout).unwrap_or_default();
+        let replicas = status["replicas"].as_array().into_iter().flatten();
+        replicas.filter(|replica| replica["status"]["role"] == role).map(|replica| replica["name"].clone()).collect()
+    }
+
+    #[track_caller]
+    pub fn wait_until_two_follow(&self) {
+        wait::until("two replicas to follow the third", SOON, || match self.replicas("Follower").len() {
+            2 => Ok(()),
+            count => Err(format!("{count} follow")),
+        });
+    }
+
+    /// The index of the replica that leads, as this replica sees it.
+    #[track_caller]
+    pub fn leader(&self) -> usize {
+        wait::until("a replica to lead", SOON, || {
+            let leaders = self.replicas("Leader");
+            // They are numbered in the order in which they joined.
+            (1..=REPLICAS).position(|number| leaders == [number.to_string()]).ok_or_else(|| format!("{leaders:?}"))
+        })
     }
 
     /// Starts the hub on what it has in its directory, and waits until it is ready.
@@ -116,9 +158,10 @@ impl Federation {
         let mut process = Process::spawn(command, &self.directory.join("hub.log"));
         wait::until("the hub to be ready", SOON, || {
             assert!(process.ended().is_none(), "the hub ended; {}", process.log_tail());
-            if !self.kubeconfig.exists() {
-                return Err("no admin.kubeconfig yet".to_owned());
-            }
+            let written = std::fs::read_to_string(self.data().join("admin.kubeconfig"));
+            let written = written.map_err(|error| format!("admin.kubeconfig: {error}"))?;
+            std::fs::write(&self.kubeconfig, written.replace(&self.url, &self.direct_url))
+                .expect("copy the kubeconfig");
             let call = self.kubectl().args(["get", "--raw", "/readyz", "--request-timeout=5s"]).call();
             if call.status.success() { Ok(()) } else { Err(call.to_string()) }
         });
@@ -158,14 +201,35 @@ impl Federation {
         hanse(arguments, Some(&self.kubeconfig))
     }
 
+    /// The same with `-o json`; expects success.
+    #[track_caller]
+    pub fn hanse_json(&self, arguments: &[&str]) -> Value {
+        let call = self.hanse(&[arguments, &["-o", "json"]].concat());
+        assert!(call.status.success(), "expected success of hanse, not {call}");
+        serde_json::from_str(&call.stdout).unwrap_or_else(|error| panic!("{error} in {call}"))
+    }
+
     /// A token for `cluster`, with more flags.
     #[track_caller]
     pub fn invite(&self, cluster: &str, flags: &[&str]) -> Invitation {
-        let call = self.hanse(&[&["token", "create", cluster, "-o", "json"], flags].concat());
-        assert!(call.status.success(), "expected success of hanse, not {call}");
-        let printed: Value = serde_json::from_str(&call.stdout).unwrap_or_else(|error| panic!("{error} in {call}"));
-        let text = |name: &str| printed[name].as_str().unwrap_or_else(|| panic!("no {name} in {call}")).to_owned();
-        Invitation { hub: text("hub"), token: text("token") }
+        let printed = self.hanse_json(&[&["token", "create", cluster], flags].concat());
+        let text = |name: &str| printed[name].as_str().unwrap_or_else(|| panic!("no {name} in {printed}")).to_owned();
+        Invitation { hub: text("hub").replace(&self.direct_url, &self.url), token: text("token") }
+    }
+
+    /// A condition of a cluster; null if it has none of this type.
+    #[track_caller]
+    pub fn condition(&self, cluster: &str, type_: &str) -> Value {
+        let cluster = self.kubectl().args(["get", "cluster", cluster]).json();
+        let mut conditions = cluster["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.find(|condition| condition["type"] == type_).cloned().unwrap_or_default()
+    }
+
+    /// Name and generation of each work in a namespace: equal before and after means that nothing was ordered between.
+    #[track_caller]
+    pub fn works(&self, namespace: &str) -> String {
+        let columns = "--output=custom-columns=NAME:.metadata.name,GENERATION:.spec.generation";
+        self.kubectl().namespace(namespace).args(["get", "works", columns]).ok()
     }
 
     /// Joins `member` as `cluster` and waits until the hub has heard all about it.

@@ -26,6 +26,7 @@ mod group;
 mod kubectl_api;
 
 mod agent_kube;
+mod failover;
 mod faults;
 mod hostile_agent;
 mod monitoring;

@@ -1,28 +1,21 @@
 //! What the hub makes of an agent whose node is lost, and of a cluster whose API server is away.
 
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::applications::{get, replicas, wait_for_pods, web, within};
+use crate::applications::{divided, get, replicas, wait_for_pods, web, within};
 use crate::control_plane::{Member, Part, fleet};
 use crate::deployed::Deployed;
+use crate::failover::SCALED;
 use crate::federation::{Federation, SOON};
 use crate::wait;
 
+/// Namespace of an Application that would fail over if the cluster counted as lost.
+const MOVABLE: &str = "hearing-movable";
+/// Longer than all timeouts of the agent, and 30 minutes in the scaled times of the hub.
 const AWAY: Duration = Duration::from_secs(90);
-
-#[track_caller]
-fn ready(federation: &Federation) -> Value {
-    let cluster = federation.kubectl().args(["get", "cluster", "eu"]).json();
-    let conditions = cluster["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    conditions.into_iter().find(|condition| condition["type"] == "Ready").unwrap_or_default()
-}
-
-#[track_caller]
-fn rows(federation: &Federation) -> Value {
-    federation.application("hearing", "web")["status"]["placement"]["rows"].clone()
-}
 
 /// Changes what hanse applied.
 #[track_caller]
@@ -70,14 +63,18 @@ fn wait_until_repaired(member: &Member, mut meanwhile: impl FnMut()) {
 fn a_cluster_stays_ready_without_its_acting_agent_and_is_degraded_without_its_api_server() {
     let mut member = Member::create("pair");
     member.add_nodes(4, "16", "64Gi", &[]);
-    let federation = Federation::start();
+    let federation = Federation::start_with(Ipv4Addr::LOCALHOST, &SCALED);
     let mut agent = Deployed::join(&federation, &member, "eu");
     let _other = federation.join(fleet(1)[0], "us");
-    federation.make_namespace("hearing");
+    ["hearing", "hearing-late", MOVABLE].iter().for_each(|namespace| federation.make_namespace(namespace));
+    federation.apply(&web(MOVABLE, "web", 3, "50m", divided()));
+    federation.wait_until_running(MOVABLE, "web");
+    assert_ne!(replicas(&member, MOVABLE, "web"), 0);
     federation.apply(&web("hearing", "web", 2, "50m", within(&["eu"])));
     federation.wait_until_running("hearing", "web");
     agent.wait_until_both_are_heard(&member);
-    let (before, placed) = (ready(&federation), rows(&federation));
+    let works = || ["hearing", MOVABLE].map(|namespace| federation.works(namespace));
+    let (before, placed) = (federation.condition("eu", "Ready"), works());
     assert_eq!(before["status"], "True", "{before}");
 
     // The node of the replica that acts is lost.
@@ -89,7 +86,8 @@ fn a_cluster_stays_ready_without_its_acting_agent_and_is_degraded_without_its_ap
     println!("the other replica has repaired drift {:?} after the loss of the one that acted", since.elapsed());
     println!("the longest time without a sign of life was {:?}", silence.longest);
     assert_eq!(agent.acting(&member), 1 - lost);
-    assert_eq!(ready(&federation), before, "the cluster was Ready all the time");
+    assert_eq!(works(), placed, "nothing moves for the loss of a node");
+    assert_eq!(federation.condition("eu", "Ready"), before, "the cluster was Ready all the time");
     agent.start(&member, lost);
     agent.wait_until_both_are_heard(&member);
 
@@ -102,17 +100,17 @@ fn a_cluster_stays_ready_without_its_acting_agent_and_is_degraded_without_its_ap
     federation.wait_for_cluster("eu", "Degraded");
     println!("Degraded {:?} after the API server stopped answering", since.elapsed());
     member.kill(Part::ApiServer);
-    let degraded = ready(&federation);
+    let degraded = federation.condition("eu", "Ready");
     assert_eq!((&degraded["status"], &degraded["reason"]), (&json!("False"), &json!("Degraded")));
     // To the cluster with the most free capacity, if it could take anything.
-    federation.apply(&web("hearing", "late", 1, "50m", json!([])));
-    let late = federation.wait_until_running("hearing", "late");
+    federation.apply(&web("hearing-late", "late", 1, "50m", json!([])));
+    let late = federation.wait_until_running("hearing-late", "late");
     assert_eq!(late["status"]["placement"]["rows"][0]["cluster"], "us", "{}", late["status"]["placement"]);
     wait::throughout("the cluster is Degraded", AWAY.saturating_sub(since.elapsed()), || {
-        let now = ready(&federation);
+        let now = federation.condition("eu", "Ready");
         if now == degraded { Ok(()) } else { Err(now) }
     });
-    assert_eq!(rows(&federation), placed, "nothing moves");
+    assert_eq!(works(), placed, "nothing moves for an outage of the API server");
     assert!(agent.run(), "both processes outlive the API server");
 
     member.start();
@@ -122,7 +120,7 @@ fn a_cluster_stays_ready_without_its_acting_agent_and_is_degraded_without_its_ap
     println!("Ready {:?} after the API server was back", since.elapsed());
     wait_until_repaired(&member, || ());
     println!("drift repaired {:?} after the API server was back", since.elapsed());
-    assert_eq!(rows(&federation), placed);
+    assert_eq!(works(), placed);
     federation.apply(&web("hearing", "web", 3, "50m", within(&["eu"])));
     federation.wait_until_running("hearing", "web");
     wait_for_pods(&member, "hearing", 3);

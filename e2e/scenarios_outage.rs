@@ -135,52 +135,21 @@ fn a_silent_cluster_becomes_unknown_and_nothing_else() {
     federation.apply(&web("hush", "web", 2, "50m", within(&["eu", "us"])));
     federation.wait_until_running("hush", "web");
     let before: Vec<_> = members.iter().map(|member| versions(member, "hush")).collect();
-    let generations = works(&federation, "hush");
+    let generations = federation.works("hush");
 
     silent.kill();
     federation.wait_for_cluster("us", "Unknown");
     federation.wait_for_cluster("eu", "Ready");
-    assert_eq!(works(&federation, "hush"), generations);
+    assert_eq!(federation.works("hush"), generations);
     let after: Vec<_> = members.iter().map(|member| versions(member, "hush")).collect();
     assert_eq!(after, before);
 
     silent.start(members[1]);
     federation.wait_for_cluster("us", "Ready");
     federation.wait_until_running("hush", "web");
-    assert_eq!(works(&federation, "hush"), generations);
+    assert_eq!(federation.works("hush"), generations);
     let after: Vec<_> = members.iter().map(|member| versions(member, "hush")).collect();
     assert_eq!(after, before);
-}
-
-/// With half of the usual times.
-#[test]
-fn replicas_of_a_lost_cluster_run_elsewhere_and_its_own_are_not_touched() {
-    let members = fleet(2);
-    let federation = Federation::start_with(std::net::Ipv4Addr::LOCALHOST, &["--grace-seconds", "5"]);
-    let _stays = federation.join(members[0], "eu");
-    let mut lost = federation.join(members[1], "us");
-    federation.make_namespace("lost");
-    let divided = json!([{"name": "all", "type": "placement", "properties": {"mode": "Divided"}}]);
-    federation.apply(&web("lost", "web", 4, "50m", divided));
-    federation.wait_until_running("lost", "web");
-    wait_for_pods(members[1], "lost", 2);
-    let before = versions(members[1], "lost");
-
-    lost.kill();
-    wait_for_pods(members[0], "lost", 4);
-    let told = federation.wait_until_running("lost", "web");
-    assert_eq!(told["status"]["placement"]["sum"], "4 = 4");
-    lost.start(members[1]);
-    federation.wait_for_cluster("us", "Ready");
-    federation.wait_until_running("lost", "web");
-    assert_eq!(versions(members[1], "lost"), before);
-}
-
-/// Name and generation of each work in a namespace.
-#[track_caller]
-fn works(federation: &Federation, namespace: &str) -> String {
-    let columns = "--output=custom-columns=NAME:.metadata.name,GENERATION:.spec.generation";
-    federation.kubectl().namespace(namespace).args(["get", "works", columns]).ok()
 }
 
 #[test]

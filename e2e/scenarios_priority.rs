@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::applications::{divided, wait_for_pods, web};
 use crate::control_plane::Member;
+use crate::deployed::Deployed;
 use crate::federation::Federation;
 
 const NAMESPACE: &str = "important";
@@ -13,7 +14,7 @@ fn what_is_more_important_gets_room_and_what_made_it_comes_back() {
     let member = Member::create("full");
     member.add_nodes(1, "2", "16Gi", &[]);
     let federation = Federation::start();
-    let _agent = federation.join(&member, "full");
+    let _agent = Deployed::join(&federation, &member, "full");
     federation.make_namespace(NAMESPACE);
     federation.kubectl().args(["create", "priorityclass", "high", "--value=1000"]).ok();
     federation.apply(&web(NAMESPACE, "batch", 8, "200m", divided()));

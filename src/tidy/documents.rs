@@ -1,6 +1,7 @@
 //! Tests that compare the documents with the repository: links, paths, commands, flags and reasons exist.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -168,6 +169,22 @@ fn every_reason_of_a_placement_is_documented() {
     let (_, table) = page.split_once("## Reasons").expect("the table of reasons");
     let missing: Vec<&str> = function.split('"').skip(1).step_by(2).filter(|reason| !table.contains(*reason)).collect();
     assert!(function.contains("=> \"") && missing.is_empty(), "docs/reference/placement.md lacks {missing:?}");
+}
+
+#[test]
+fn every_known_failure_names_tests_that_exist() {
+    let files = ["src", "e2e"].into_iter().flat_map(|folder| super::sources(&repository().join(folder)));
+    let source: String = files.map(|path| fs::read_to_string(path).expect("a readable source file")).collect();
+    let functions: BTreeSet<&str> = source.split("fn ").filter_map(|rest| rest.split('(').next()).collect();
+    let exists = |name: &str| functions.contains(name) || repository().join(format!("testdata/{name}.txt")).exists();
+    let page = fs::read_to_string(repository().join("docs/failures.md")).expect("a readable document");
+    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| tests |")).collect();
+    assert!(!rows.is_empty());
+    for row in rows {
+        let tests: Vec<&str> = quoted(row.rsplit('|').nth(1).unwrap_or_default()).collect();
+        assert!(!tests.is_empty(), "docs/failures.md names no test in {row}");
+        tests.iter().for_each(|name| assert!(exists(name), "docs/failures.md names {name}, which does not exist"));
+    }
 }
 
 #[test]

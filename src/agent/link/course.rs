@@ -345,6 +345,23 @@ mod tests {
         assert_ne!(waits(1001), waits(2002));
     }
 
+    /// The hub is away for five minutes.
+    #[test]
+    fn ten_thousand_agents_come_back_at_a_bounded_rate() {
+        let mut by_second = [0; 46];
+        for agent in 0..10_000_u64 {
+            let mut course = Course::start(at(0), Validity::ENDLESS, agent.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            let mut now = at(0);
+            while now.monotonic_ms < 300_000 {
+                course.step(now, Event::Tick);
+                course.step(now, Event::Ended(Ended::Lost));
+                now.monotonic_ms = course.wake_at(now).expect("a pause");
+            }
+            by_second[(now.monotonic_ms / 1000 - 300) as usize] += 1;
+        }
+        assert!(by_second.iter().all(|agents| *agents <= 500), "{by_second:?}");
+    }
+
     #[test]
     fn it_renews_on_the_hubs_clock_and_then_connects_with_the_new_certificate() {
         let mut course = course();
