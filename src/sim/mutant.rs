@@ -64,7 +64,7 @@ impl Mutant {
         (Self::RemovalFirst, 2..=20),
         (Self::RemovalsConfirmedUnseen, 35..=94),
         (Self::LedgerForgets, 4..=20),
-        (Self::OwnershipIgnored, 136..=195),
+        (Self::OwnershipIgnored, 226..=285),
         (Self::RepairsForever, 1..=10),
         (Self::ReservationsIgnored, 48..=107),
         (Self::HealthAssumed, 104..=163),
