@@ -129,12 +129,12 @@ impl Draft<'_> {
     }
 
     fn note_stand_ins(&mut self) {
-        let Impact { stand_ins, stand_ins_ready, replaced, applications, .. } = self.impact;
+        let Impact { stand_ins, stand_ins_ready, replaced, .. } = self.impact;
         let replicas = counted(stand_ins, "replica");
         if stand_ins > self.incident.stand_ins {
             self.incident.stand_ins = stand_ins;
             let targets = named(&Vec::from_iter(self.impact.targets.iter().cloned()));
-            let applications = counted(applications, "Application");
+            let applications = counted(self.incident.applications.max(replaced), "Application");
             let mut message = format!("{replicas} in {targets}, for {replaced} of {applications}");
             if !self.impact.waiting.is_empty() {
                 message += &format!("; waiting: {}", named(&self.impact.waiting));

@@ -113,7 +113,17 @@ impl Controller {
     /// What the loss of a cluster means for the Applications there.
     pub(super) fn impact(&self, cluster: &Uid) -> Impact {
         let mut impact = Impact::default();
-        for application in self.index.tenants.get(cluster).into_iter().flatten() {
+        let mut applications: BTreeSet<&Uid> = self.index.tenants.get(cluster).into_iter().flatten().collect();
+        let incident = self.index.clusters.get(cluster).and_then(|stored| stored.view.status.failovers.open());
+        if incident.is_some_and(|incident| incident.failed_over.is_some()) {
+            // A fenced Application has left the cluster that it has a stand-in for.
+            for (application, stored) in self.index.placements.iter() {
+                if stored.placement.stand_ins.iter().any(|stand_in| stand_in.lost == *cluster) {
+                    applications.insert(application);
+                }
+            }
+        }
+        for application in applications {
             if let Some(placement) = self.index.placement(application) {
                 impact.add(cluster, &placement, &self.index.reports_of(application));
             }

@@ -114,6 +114,8 @@ fn rule_05_a_lost_copy_is_replaced_when_a_user_says_that_its_cluster_is_off_and_
         assert!(
             message(&world, "web", "FailedOver").contains(&format!("in place of {home}; to return: hanse failback"))
         );
+        let has_ended = |world: &World| world.cluster(home)["status"]["failovers"]["incidents"][0]["ended"].is_string();
+        assert!(!has_ended(&world), "the incident lasts as long as its stand-in");
         assert!(request(&mut world, "web", Failback).is_err_and(|why| why.contains("room for 1 of 2")));
         (world.agent(home).room, world.agent(&other).lingers) = (2, true);
         world.settle();
@@ -121,7 +123,7 @@ fn rule_05_a_lost_copy_is_replaced_when_a_user_says_that_its_cluster_is_off_and_
         assert_eq!(copies(&world), [&other]);
         world.agent(&other).lingers = false;
         world.settle();
-        assert_eq!(copies(&world), [home]);
+        assert_eq!((copies(&world), has_ended(&world)), (vec![home], true));
     }
 }
 

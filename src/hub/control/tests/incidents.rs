@@ -69,7 +69,9 @@ fn every_step_of_an_incident_has_a_record_and_an_event_under_changing_leaders() 
     world.restart();
     world.pass(MINUTE);
     world.agent("us").unready = false;
-    world.pass(MINUTE);
+    world.pass(5_000);
+    assert_eq!(history(&world).incidents[0].stand_ins_ready, 3, "a report is enough to count again");
+    world.pass(55_000);
     let quiet = world.store.revision();
     world.pass(MINUTE);
     assert_eq!(world.store.revision(), quiet, "an open incident writes nothing");
