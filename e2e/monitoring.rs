@@ -93,7 +93,7 @@ fn every_alert_is_valid_tested_and_documented() {
 #[test]
 fn prometheus_scrapes_hub_and_agent_and_sees_a_false_alarm() {
     let (members, token) = (fleet(2), "token-of-prometheus");
-    let mut federation = Federation::start_with(Ipv4Addr::LOCALHOST, &["--grace-seconds", "4"]);
+    let mut federation = Federation::start_with(Ipv4Addr::LOCALHOST, &["--grace-seconds", "1"]);
     let line = format!("{},prometheus,hanse:monitoring", Digest::of(token.as_bytes()));
     fs::write(federation.data().join("tokens.csv"), line).unwrap();
     federation.kill_hub();
