@@ -22,7 +22,6 @@ use crate::{
         quantity::{CPU, MEMORY, PODS},
         survival::{PreflightOutcome, SURVIVAL_BYTES_MAX},
         text::{cut, named},
-        work::holds_data,
     },
 };
 
@@ -216,9 +215,12 @@ impl Scenario {
                 format!("it needs {} in other clusters, and there is no room for {}", need.needed, need.lacking);
             return SurvivalVerdict { advice, ..SurvivalVerdict::new(Truth::False, "NoRoom", message) };
         };
-        let mut kinds = tenant.problem.components.iter().flat_map(|it| &it.manifests).map(|it| &it.object.gvk);
+        let has_volume = tenant.problem.components.iter().any(|component| {
+            component.manifests.iter().any(|manifest| manifest.object.gvk.kind == "PersistentVolumeClaim")
+                || component.pods(None).any(|(demand, _)| !demand.claims.is_empty())
+        });
         let message = match wait {
-            Wait::Data if kinds.any(holds_data) => format!("its volume is only in {loss}"),
+            Wait::Data if has_volume => format!("its volume is only in {loss}"),
             Wait::Data => format!("its data is only in {loss}"),
             Wait::NoOtherCluster => format!("its policies keep it in {loss}"),
             Wait::Never => "the mode of failover is Never".to_owned(),
