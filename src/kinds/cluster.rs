@@ -324,6 +324,7 @@ fn cluster_status() -> Schema {
                 ("region", text()),
                 ("zone", text()),
                 ("systemUid", text().describe("UID of the member's kube-system namespace.")),
+                ("fencing", Schema::boolean().describe("The agent can run fenced components.")),
                 ("heartbeats", Schema::boolean().describe("Replicas that are not active send heartbeats.")),
             ])
             .describe("Reported by the agent; not used by selectors."),

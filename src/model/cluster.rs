@@ -131,6 +131,8 @@ pub struct Facts {
     pub system_uid: String,
     /// Replicas of the agent without a session send heartbeats, so that silence means more than an API server that is away.
     pub heartbeats: bool,
+    /// The agent takes works with fenced components.
+    pub fencing: bool,
     /// Why the member's API server does not answer the agent; empty while it does. Never stored among the facts: the hub
     /// makes [`DEGRADED`] of it when it lasts.
     #[serde(skip)]

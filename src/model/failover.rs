@@ -167,6 +167,9 @@ pub struct Fence {
     /// The cluster where it starts when it has stopped in those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Uid>,
+    /// A fenced component that an edit has removed, and that has to stop before this one starts for the first time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
 }
 
 /// What a user requests by an annotation of an Application. The value is any text that was not there before. The hub answers

@@ -347,6 +347,8 @@ pub enum Why {
     Returned,
     #[error("starts there later: {detail}")]
     Delayed { detail: String },
+    #[error("its agent is too old for fenced components: upgrade it")]
+    AgentTooOld,
 }
 
 /// Where it runs instead, for the sentence that goes on with the reason.
@@ -392,6 +394,7 @@ impl Why {
             Self::Preempted { .. } => "Preempted",
             Self::KeepsRevision { .. } => "KeepsRevision",
             Self::Returned => "Returned",
+            Self::AgentTooOld => "AgentTooOld",
             Self::Delayed { .. } => "Delayed",
         }
     }

@@ -162,6 +162,7 @@ fn facts() -> impl Strategy<Value = Facts> {
                     api_fault,
                     orphans,
                     heartbeats,
+                    fencing: !heartbeats,
                 }
             },
         )

@@ -165,6 +165,7 @@ impl From<&Facts> for proto::Facts {
             orphans: facts.orphans.clone(),
             uptimes: facts.uptimes.as_deref().map(Into::into),
             heartbeats: facts.heartbeats,
+            fencing: facts.fencing,
         }
     }
 }
@@ -184,6 +185,7 @@ impl TryFrom<proto::Facts> for Facts {
             // The times come from the status of pods: invalid ones must not end the stream.
             uptimes: facts.uptimes.and_then(|uptimes| uptimes.try_into().ok()).map(Box::new),
             heartbeats: facts.heartbeats,
+            fencing: facts.fencing,
         })
     }
 }

@@ -597,6 +597,7 @@ impl Core {
             orphans: self.orphans.told.clone(),
             uptimes: self.uptime.told.clone().map(Box::new),
             heartbeats: true,
+            fencing: true,
             ..self.facts.clone().unwrap_or_default()
         })
     }

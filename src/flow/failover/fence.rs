@@ -56,6 +56,9 @@ pub(crate) fn with_targets<'p>(fleet: &Fleet, problem: &'p Problem) -> Cow<'p, P
 /// Why these components cannot start in a cluster now.
 pub(super) fn obstacle(fleet: &Fleet, problem: &Problem, cluster: &Uid, names: &BTreeSet<&String>) -> Option<Why> {
     let Some(known) = fleet.get(cluster).filter(|known| !known.silent) else { return Some(Why::Silent) };
+    if problem.failover.without_fencing.contains(cluster) {
+        return Some(Why::AgentTooOld);
+    }
     if known.cordoned {
         return Some(Why::Cordoned);
     }
@@ -82,42 +85,64 @@ pub(crate) fn chosen<'p>(problem: &'p Problem, solution: &Solution) -> Chosen<'p
 
 /// Stops copies that are to move, and withholds new ones while another one may be active.
 pub(crate) fn gate(fleet: &Fleet, problem: &Problem, chosen: &Chosen<'_>, solution: &mut Solution) {
-    solution.failover.fences.clear();
+    solution.failover.fences = of_removed(problem);
+    let removed = solution.failover.fences.keys().next().cloned();
     for (component, places) in chosen {
         let name = &component.name;
         let runs = problem.previous.as_deref().map(|previous| previous.counts(name)).unwrap_or_default();
         let stays = places.iter().any(|place| runs.contains_key(place));
-        let target = places.first().filter(|_| !stays);
+        // Another scheduler may choose a cluster that would refuse the work.
+        let is_too_old = |cluster: &Uid| problem.failover.without_fencing.contains(cluster);
+        let target = places.first().filter(|place| !stays && !is_too_old(place));
         for &old in runs.keys().filter(|_| target.is_some()) {
             if is_heard(fleet, old) || problem.failover.state.off.contains_key(old) {
                 solution.remove(old, name);
                 solution.holds.retain(|hold| hold.cluster != *old || hold.component != *name);
             }
         }
-        let mut active = active(problem, component);
+        let mut active = active(problem, name, Some(component));
         if is_planted(Bug::SilenceFences) {
             active.retain(|cluster| is_heard(fleet, cluster));
         }
-        let starts = target.filter(|target| active.iter().all(|cluster| cluster == *target));
+        // A component that has never run may be a removed one under another name.
+        let known = problem.failover.state.fences.get(name);
+        let is_new = runs.is_empty() && known.is_none_or(|fence| fence.active.is_empty());
+        let after = removed.clone().filter(|_| is_new);
+        let starts = target.filter(|target| after.is_none() && active.iter().all(|cluster| cluster == *target));
         for place in places.iter().filter(|place| !runs.contains_key(place) && Some(*place) != starts) {
-            solution.withhold(fleet, place, name, "it is fenced, and another copy may be active");
+            let why = if is_too_old(place) { "its agent is too old" } else { "another copy may be active" };
+            solution.withhold(fleet, place, name, &format!("it is fenced, and {why}"));
         }
         active.extend(starts.cloned());
         let next = target.filter(|_| starts.is_none()).cloned();
-        solution.failover.fences.insert(name.clone(), Fence { active, next });
+        solution.failover.fences.insert(name.clone(), Fence { active, next, after });
     }
 }
 
-/// Clusters where a component is not known to have stopped.
-fn active(problem: &Problem, component: &RenderedComponent) -> BTreeSet<Uid> {
+/// The fences of components that an edit has removed, and that are not known to have stopped.
+fn of_removed(problem: &Problem) -> BTreeMap<String, Fence> {
+    let mut fences = BTreeMap::new();
+    for name in problem.failover.state.fences.keys() {
+        if problem.components.iter().all(|component| component.name != *name) {
+            fences.insert(name.clone(), Fence { active: active(problem, name, None), ..Fence::default() });
+        }
+    }
+    fences.retain(|_, fence| !fence.active.is_empty());
+    fences
+}
+
+/// Clusters where a component is not known to have stopped. `component` is `None` if an edit has removed it.
+fn active(problem: &Problem, name: &str, component: Option<&RenderedComponent>) -> BTreeSet<Uid> {
     let state = &problem.failover.state;
     // A cluster that was deleted with its workloads left running has no row any more, and stays in the set.
-    let mut active = state.fences.get(&component.name).map(|fence| fence.active.clone()).unwrap_or_default();
+    let mut active = state.fences.get(name).map(|fence| fence.active.clone()).unwrap_or_default();
     for row in problem.previous.iter().flat_map(|previous| &previous.rows) {
         let Row { cluster, components, removals, .. } = row;
-        let was_here = active.remove(cluster) || removals.iter().any(|removal| component.lists(&removal.object));
+        let was_here = active.remove(cluster)
+            || removals.iter().any(|removal| component.is_some_and(|it| it.lists(&removal.object)));
         let is_removed = slice::all_confirmed(row, problem.reports.get(cluster).map(Arc::as_ref));
-        if components.contains_key(&component.name) || was_here && !is_removed && !is_planted(Bug::OrderFences) {
+        let is_ordered = components.contains_key(name) || row.staying.contains_key(name);
+        if is_ordered || was_here && !is_removed && !is_planted(Bug::OrderFences) {
             active.insert(cluster.clone());
         }
     }
@@ -139,7 +164,7 @@ pub(crate) fn names(fleet: &Fleet, solution: &Solution) -> BTreeMap<Uid, String>
 pub fn claim_room(fleet: &Fleet, problem: &Problem, solution: &Solution, revision: &str, claims: &mut Vec<Claim>) {
     let mut pods: BTreeMap<&Uid, Vec<_>> = BTreeMap::new();
     for component in problem.components.iter() {
-        if let Some(Fence { active, next: Some(next) }) = solution.failover.fences.get(&component.name)
+        if let Some(Fence { active, next: Some(next), after: None }) = solution.failover.fences.get(&component.name)
             && active.iter().all(|cluster| is_heard(fleet, cluster))
             && claims.iter().all(|claim| claim.cluster != *next)
         {
@@ -165,14 +190,17 @@ pub fn claim_room(fleet: &Fleet, problem: &Problem, solution: &Solution, revisio
 pub fn waiting(placement: &Placement, clusters: &BTreeMap<Uid, Option<Outage>>) -> Option<String> {
     placement.failover.fences.iter().find_map(|(component, fence)| {
         let next = fence.next.as_ref()?;
-        let old = fence.active.iter().find(|old| *old != next)?;
+        let (what, old) = match &fence.after {
+            Some(removed) => (removed.as_str(), placement.failover.fences.get(removed)?.active.first()?),
+            None => ("it", fence.active.iter().find(|old| *old != next)?),
+        };
         let (from, to) = (name_of(placement, old), name_of(placement, next));
         let advice = match clusters.get(old) {
             None => format!(", which was deleted; if it has: {} --is-off", command("failover", &placement.application)),
             Some(Some(Outage::AgentSilent)) => format!("; if that cluster is off: hanse failover {from} --is-off"),
             Some(_) => String::new(),
         };
-        Some(format!("{component} is fenced: it starts in {to} when it has stopped in {from}{advice}"))
+        Some(format!("{component} is fenced: it starts in {to} when {what} has stopped in {from}{advice}"))
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    FailoverInputs, owner_of_data, requests,
+    FailoverInputs, requests, scaled,
     times::{FINAL_GRACES, LONG_GRACES, REST_GRACES},
 };
 use crate::{
@@ -76,6 +76,8 @@ pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     let clusters = previous.rows.iter().map(|row| &row.cluster).chain(replaced.iter().copied()).chain(fenced);
     let clusters: Clusters<'_> = clusters.map(|cluster| (cluster, (evidence.state_of)(cluster))).collect();
     let mut state = current(previous, &policy, evidence, &clusters);
+    // The data at home is older than that of the stand-in.
+    state.needs_failback |= problem.components.iter().any(|component| component.may_have_data());
     requests::answer(&problem, previous, evidence, &clusters, &mut state);
 
     let (mut lost, mut next_ms) = (BTreeMap::new(), None);
@@ -101,7 +103,9 @@ pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     }
     state.moved_from.retain(|cluster| lost.contains_key(cluster));
     let until = next_ms.map(|in_ms| Timestamp::from_millis(problem.now.millis().saturating_add_unsigned(in_ms)));
-    Problem { lost, failover: FailoverInputs { state, until, ..FailoverInputs::default() }, ..problem }
+    let replicas_max = scaled::limits(evidence.application);
+    let failover = FailoverInputs { state, until, replicas_max, ..problem.failover.clone() };
+    Problem { lost, failover, ..problem }
 }
 
 /// The silence in milliseconds from which each stage holds. `after_ms` is the time of the policy.
@@ -151,7 +155,6 @@ fn current(
     }
     state.needs_failback = policy.failback == Some(Failback::Manual)
         || !state.off.is_empty()
-        || previous.stand_ins.iter().any(|stand_in| policy.fences(&stand_in.component))
-        || evidence.application.spec.components.iter().any(|component| owner_of_data(component).is_some());
+        || previous.stand_ins.iter().any(|stand_in| policy.fences(&stand_in.component));
     state
 }

@@ -48,6 +48,10 @@ pub struct FailoverInputs {
     pub starting: Option<BTreeMap<Uid, u32>>,
     /// Clusters that stand in for the same lost clusters for Applications of the same namespace.
     pub preferred: BTreeSet<Uid>,
+    /// Clusters whose agents refuse fenced works; empty for an Application without fencing.
+    pub without_fencing: BTreeSet<Uid>,
+    /// `maxReplicas` of the autoscalers that the Application lists, by the name of their workload.
+    pub replicas_max: BTreeMap<String, u32>,
 }
 
 /// Completes the state to store, once the stand-ins of the decision are known.

@@ -3,14 +3,28 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use serde_json::Value;
+
 use crate::{
     eligibility::policies::{Policies, Spread},
-    model::{Uid, placement::StandIn, revision::RenderedComponent},
-    schedule::{Problem, Solution},
+    model::{Application, Uid, placement::StandIn, revision::RenderedComponent},
+    schedule::{Loss, Problem, Solution},
 };
 
-/// The number comes from a member cluster: it counts up to this multiple of the replicas that were placed there.
-const FACTOR_MAX: u32 = 100;
+/// The number comes from a member cluster. Unless the Application lists the autoscaler, it counts up to this multiple of the
+/// replicas that were placed there.
+const FACTOR_MAX: u32 = 4;
+
+/// As [`super::FailoverInputs::replicas_max`].
+pub fn limits(application: &Application) -> BTreeMap<String, u32> {
+    let objects = application.spec.components.iter().filter_map(|it| it.properties["objects"].as_array()).flatten();
+    let specs = objects.filter(|object| object["kind"] == "HorizontalPodAutoscaler").map(|object| &object["spec"]);
+    let limit = |spec: &Value| {
+        let most = u32::try_from(spec["maxReplicas"].as_u64()?).ok()?;
+        Some((spec["scaleTargetRef"]["name"].as_str()?.to_owned(), most))
+    };
+    specs.filter_map(limit).collect()
+}
 
 /// The replicas beyond the `placed` ones that count for a lost cluster. Once it is heard, its stand-ins keep their size.
 pub fn extra(problem: &Problem, cluster: &Uid, component: &RenderedComponent, placed: u32) -> u32 {
@@ -20,9 +34,20 @@ pub fn extra(problem: &Problem, cluster: &Uid, component: &RenderedComponent, pl
         let (is_scaled, count) = own.map_or((line.scaled, line.replicas), |own| (own.scaled, Some(own.replicas)));
         let desired = count.filter(|_| is_scaled && component.replicas.is_some())?.desired;
         let standing = stand_ins(problem, component).filter(|it| it.lost == *cluster).map(|it| it.replicas);
-        Some(if problem.lost.get(cluster)?.is_silent() { desired } else { standing.fold(0, u32::saturating_add) })
+        let standing = standing.fold(0, u32::saturating_add);
+        let previous = problem.previous.as_deref()?;
+        let has_tried =
+            !previous.stand_ins.is_empty() || !previous.unplaced.is_empty() || !previous.failover.queued.is_empty();
+        Some(match *problem.lost.get(cluster)? {
+            // From now on what lacks room may preempt, and the report of a member must not cause that.
+            Loss::Final if has_tried => standing.min(desired),
+            loss if loss.is_silent() => desired,
+            _ => standing,
+        })
     };
-    ran().map_or(0, |ran| ran.min(placed.saturating_mul(FACTOR_MAX)).saturating_sub(placed))
+    let listed = component.main_object().and_then(|object| problem.failover.replicas_max.get(&object.name.name));
+    let most = listed.copied().unwrap_or(placed.saturating_mul(FACTOR_MAX));
+    ran().map_or(0, |ran| ran.min(most).saturating_sub(placed))
 }
 
 /// The components with the replicas that the scheduler has to find room for. `hidden` are the replicas that do not count, by

@@ -427,6 +427,7 @@ pub fn word(why: &Why) -> &'static str {
         Why::Tainted { .. } => "tainted",
         Why::Spread { .. } => "excluded by the spread",
         Why::Preempted { .. } => "making room for others",
+        Why::AgentTooOld => "with an agent that is too old for fencing",
         Why::Delayed { .. } => "where it starts later",
         Why::Returned => "lost until a moment ago",
         Why::KeepsRevision { .. } => "with an older revision",

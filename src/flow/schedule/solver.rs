@@ -237,6 +237,15 @@ impl<'a> Solver<'a> {
                 overrides.entry(id).or_insert(Eligibility::NoNewReplicas(Why::Returned));
             }
         }
+        if !self.problem.failover.without_fencing.is_empty() {
+            let policy = self.problem.failover_policy();
+            let is_fenced = group.components.iter().any(|component| policy.fences(&component.name));
+            for id in self.problem.failover.without_fencing.iter().filter_map(|uid| self.fleet.id(uid)) {
+                if is_fenced && *table.of(id) == Eligibility::Eligible {
+                    overrides.entry(id).or_insert(Eligibility::NoNewReplicas(Why::AgentTooOld));
+                }
+            }
+        }
         let lacks = |id: Id| group.components.iter().any(|component| self.asked(id, component).is_none());
         for (id, why) in self.upgrade.kept().filter(|(id, _)| *table.of(*id) == Eligibility::Eligible && lacks(*id)) {
             overrides.insert(id, Eligibility::NoNewReplicas(why.clone()));

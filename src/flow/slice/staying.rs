@@ -151,6 +151,10 @@ impl Place<'_, '_> {
     /// Whether an old component stays here, and how. `is_new`: it was part of the Application until now.
     fn keeps(&self, old: &Old<'_, '_>, is_new: bool) -> Option<(String, Staying)> {
         let name = &old.component.name;
+        // Rule 5: its successor may be waiting for it to stop.
+        if self.change.previous.failover.fences.contains_key(name) {
+            return None;
+        }
         let until = self.until(old)?;
         let has_objects = || old.component.manifests.iter().any(|manifest| self.listed.lets_stay(manifest));
         let is_lost = || is_new && self.has_nothing_ready(name);

@@ -243,10 +243,11 @@ impl Controller {
         let stored = self.index.clusters.get(cluster).map(|stored| stored.view.status.facts.clone());
         let member = self.members.entry(cluster.clone()).or_default();
         let known = member.facts.clone().or(stored).unwrap_or_default();
+        let is_upgraded = facts.fencing && !known.fencing;
         let orphans = facts.orphans.clone().or_else(|| known.orphans.clone());
         let facts = match facts.system_uid.is_empty() {
             // Of an agent that was started while its API server is away: nothing else is known to it.
-            true => Facts { api_fault: facts.api_fault, heartbeats: facts.heartbeats, ..known },
+            true => Facts { api_fault: facts.api_fault, heartbeats: facts.heartbeats, fencing: facts.fencing, ..known },
             false => facts,
         };
         let facts = Facts { orphans, ..facts };
@@ -255,6 +256,9 @@ impl Controller {
         if member.facts.as_ref() != Some(&facts) {
             member.facts = Some(facts);
             self.clusters_due.insert(cluster.clone(), now.monotonic_ms);
+        }
+        if is_upgraded {
+            self.wake_fenced(now);
         }
         self.on_voice(now, cluster);
     }

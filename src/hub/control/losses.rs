@@ -15,7 +15,11 @@ use crate::{
 
 impl Controller {
     /// Adds to the inputs of a decision which clusters are lost, and what users have requested about them.
-    pub(super) fn with_losses(&self, now: Now, application: &Application, problem: Problem) -> Problem {
+    pub(super) fn with_losses(&self, now: Now, application: &Application, mut problem: Problem) -> Problem {
+        if problem.failover_policy().fencing.is_some() {
+            let old = self.index.clusters.keys().filter(|cluster| self.lacks_fencing(cluster));
+            problem.failover.without_fencing = old.cloned().collect();
+        }
         let is_to_be_left = |cluster: &Uid| {
             let is_evicted = |known| is_evicted(&application.spec, &self.index.profiles, (cluster, known), now.wall);
             self.fleet.get(cluster).is_some_and(|known| known.draining || is_evicted(known))
@@ -34,6 +38,23 @@ impl Controller {
             problem.lost.iter().all(|(cluster, loss)| !loss.is_silent() || self.is_drilled(cluster));
         problem.failover.preferred = self.stand_ins.of_namespace(&application.metadata.namespace, problem.lost.keys());
         problem
+    }
+
+    /// Whether the facts that the agent of a cluster sent last do not announce fencing.
+    fn lacks_fencing(&self, cluster: &Uid) -> bool {
+        let heard = self.members.get(cluster).and_then(|member| member.facts.as_ref());
+        let stored = self.index.clusters.get(cluster).map(|stored| &stored.view.status.facts);
+        heard.or(stored).is_some_and(|facts| !facts.system_uid.is_empty() && !facts.fencing)
+    }
+
+    /// An agent announces fencing for the first time: Applications with fenced components may have waited for that.
+    pub(super) fn wake_fenced(&mut self, now: Now) {
+        let placements = self.index.placements.iter().map(|(_, stored)| &stored.placement);
+        let fenced = placements.filter(|placement| !placement.failover.fences.is_empty());
+        let fenced: Vec<Uid> = fenced.map(|placement| placement.application_uid.clone()).collect();
+        for application in &fenced {
+            self.mark(application, now.monotonic_ms, true);
+        }
     }
 
     fn cluster_state(&self, now: Now, cluster: &Uid) -> ClusterState {

@@ -51,6 +51,23 @@ impl StandIns {
         known.flat_map(BTreeMap::keys).cloned().collect()
     }
 
+    /// When an Application last got stand-ins, if some in this cluster are not ready.
+    fn ordered(&self, cluster: &Uid, application: &Uid) -> Option<Timestamp> {
+        self.starting.get(cluster)?.get(application).map(|(_, moved)| *moved)
+    }
+
+    /// The head of a queue, up to the first Application that does not wait for its own pods.
+    fn next_in(&self, cluster: &Uid) -> Vec<Uid> {
+        let mut next = Vec::new();
+        for (_, application) in self.queues.get(cluster).into_iter().flatten() {
+            next.push(application.clone());
+            if self.ordered(cluster, application).is_none() {
+                break;
+            }
+        }
+        next
+    }
+
     fn insert(&mut self, application: &Uid, entry: Entry) {
         for (lost, cluster) in &entry.moves {
             *self
@@ -108,7 +125,7 @@ impl Controller {
             self.stand_ins.insert(application, entry);
         }
         for cluster in before.iter().flat_map(|before| before.starting.keys().chain(&before.queued)) {
-            if let Some((_, first)) = self.stand_ins.queues.get(cluster).and_then(BTreeSet::first).cloned() {
+            for first in self.stand_ins.next_in(cluster) {
                 self.mark(&first, 0, true);
             }
         }
@@ -131,20 +148,22 @@ impl Controller {
     }
 
     /// As [`crate::flow::failover::FailoverInputs::starting`]. A cluster counts as full while an Application of higher priority
-    /// waits for it.
+    /// waits for it. Pods that have been starting for too long hold back only their own Application.
     pub(super) fn starting_pods(&self, now: Now, application: &Uid, problem: &Problem) -> Option<BTreeMap<Uid, u32>> {
         if !problem.lost.values().any(|loss| loss.is_silent()) {
             return None;
         }
         let oldest = now.wall.millis().saturating_sub_unsigned(STARTING_GRACES * self.settings.grace_ms);
         let starting = self.stand_ins.starting.iter().map(|(cluster, known)| {
-            let recent = known.values().filter(|(_, moved)| moved.millis() > oldest);
-            (cluster.clone(), recent.map(|(pods, _)| *pods).fold(0, u32::saturating_add))
+            let recent = known.iter().filter(|(uid, (_, moved))| *uid == application || moved.millis() > oldest);
+            (cluster.clone(), recent.map(|(_, (pods, _))| *pods).fold(0, u32::saturating_add))
         });
         let mut starting: BTreeMap<Uid, u32> = starting.collect();
         let own = Reverse(self.index.priority(application));
         for (cluster, queue) in &self.stand_ins.queues {
-            if queue.first().is_some_and(|(rank, first)| *rank < own && first != application) {
+            let is_stuck = |other: &Uid| self.stand_ins.ordered(cluster, other).is_some_and(|at| at.millis() <= oldest);
+            let mut before = queue.iter().take_while(|(rank, _)| *rank < own);
+            if before.any(|(_, other)| other != application && !is_stuck(other)) {
                 starting.insert(cluster.clone(), pace::STARTING_MAX);
             }
         }

@@ -8,7 +8,10 @@ use super::{
     priorities,
     world::{World, divided},
 };
-use crate::model::{Uid, failover::FailoverRequest};
+use crate::{
+    kinds::APPLICATION,
+    model::{Uid, failover::FailoverRequest},
+};
 
 fn in_cluster(world: &World, applications: &[Uid], cluster: &str) -> u32 {
     applications.iter().filter_map(|uid| world.shares(uid).remove(cluster)).sum()
@@ -32,15 +35,48 @@ fn a_stand_in_has_the_replicas_that_an_autoscaler_ran_last() {
         world.settle();
         let (before, placed) = (world.shares(&web), total(&world, &web));
         world.agent("eu").scales = true;
-        world.agent("eu").objects.values_mut().for_each(|(_, replicas)| *replicas = 12);
+        world.agent("eu").objects.values_mut().for_each(|(_, replicas)| *replicas = 4);
         world.settle();
         lose(&mut world, "eu");
-        assert_eq!(total(&world, &web), placed + 12, "{policies}");
+        assert_eq!(total(&world, &web), placed + 4, "{policies}");
         world.agent("eu").up = true;
         world.pass(MINUTE);
-        assert_eq!(total(&world, &web), placed + 12, "{policies}");
+        assert_eq!(total(&world, &web), placed + 4, "{policies}");
         world.pass(10 * MINUTE);
         assert_eq!(world.shares(&web), before, "{policies}");
+    }
+}
+
+#[test]
+fn the_replicas_that_a_member_reports_are_bounded_and_preempt_nothing() {
+    for (most, room, expected) in [(None, 100, 8u32), (Some(20), 100, 20), (None, 14, 4)] {
+        let mut world = World::with(&[("eu", 2_000)]);
+        priorities::class(&mut world, "high", 100, "PreemptLowerPriority");
+        let (mut important, mut in_us) = (divided(), divided());
+        important[0]["properties"]["priorityClassName"] = json!("high");
+        in_us[0]["properties"]["clusters"] = json!(["us"]);
+        let web = [world.apply("web", 2, important)];
+        if let Some(most) = most {
+            let spec = json!({"maxReplicas": most, "scaleTargetRef": {"kind": "Deployment", "name": "web"}});
+            let scaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
+                "metadata": {"name": "scaler"}, "spec": spec});
+            world.edit(&APPLICATION, "default", "web", |application| {
+                let components = application["spec"]["components"].as_array_mut().expect("components");
+                components.push(json!({"name": "scaler", "type": "k8s-objects", "properties": {"objects": [scaler]}}));
+            });
+        }
+        world.settle();
+        world.join("us", room);
+        let other = world.apply("other", 10, in_us);
+        world.agent("eu").scales = true;
+        world.agent("eu").objects.values_mut().for_each(|(_, replicas)| *replicas = 500);
+        world.settle();
+        lose(&mut world, "eu");
+        world.pass(12 * MINUTE);
+        let started = in_cluster(&world, &web, "us");
+        // A total that does not fit whole leaves a tenth of the cluster free.
+        assert!((expected - 2..=expected).contains(&started), "{started} of {expected}");
+        assert_eq!(total(&world, &other), 10);
     }
 }
 
@@ -62,7 +98,7 @@ fn a_hundred_pods_start_at_a_time_and_the_highest_priority_first() {
     assert_eq!(started(&world), (100, 0));
     assert!(message(&world, "low", "Ready").contains("more stand-ins start when"));
     world.pass(5 * MINUTE);
-    assert_eq!(started(&world), (200, 0), "pods that never become ready do not count for ever");
+    assert!(matches!(started(&world), (100, 1..)), "pods that never become ready hold back only their Application");
     world.agent("us").unready = false;
     world.pass(10_000);
     assert_eq!(started(&world), (250, 150));

@@ -97,6 +97,9 @@ fn an_application_with_a_volume_moves_at_a_request_and_no_volume_is_deleted() {
     assert_eq!(world.running("ap"), ["extra", "web"]);
     world.agent("eu").up = true;
     world.pass(11 * MINUTE);
+    assert_eq!(world.running("ap"), ["extra", "web"], "it has the newer data");
+    request(&mut world, "web", Failback).expect("accepted");
+    world.settle();
     assert_eq!(world.running("ap"), ["extra"]);
     assert_eq!(world.running("eu"), ["extra", "web"]);
     lose(&mut world, "eu");

@@ -11,9 +11,11 @@ use super::{
 };
 use crate::{
     flow::failover::off_statement,
+    hub::control::{Event, FromAgent},
     kinds::{APPLICATION, CLUSTER, application::REBALANCE_ANNOTATION, cluster::FAILOVER_ANNOTATION},
     model::{
         Uid,
+        cluster::Facts,
         failover::FailoverRequest::{Failback, Failover, IsOff},
     },
 };
@@ -234,4 +236,39 @@ fn a_fenced_cron_job_moves_with_the_other_components_and_returns_with_them() {
     request(&mut world, "web", Failback).expect("accepted");
     world.settle();
     assert_eq!(running(&mut world), ["", "web extra"]);
+}
+
+#[test]
+fn a_fenced_copy_does_not_move_to_an_agent_that_would_refuse_it() {
+    let (mut world, _) = running();
+    let announce = |world: &mut World, name: &str, fencing: bool| {
+        let cluster = Uid::from(world.cluster(name)["metadata"]["uid"].as_str().expect("a uid"));
+        let facts = Facts { system_uid: name.to_owned(), fencing, ..Facts::default() };
+        world.step(Event::Agent(FromAgent::Facts { cluster, facts }));
+        world.settle();
+    };
+    announce(&mut world, "ap", false);
+    announce(&mut world, "us", false);
+    drain(&mut world);
+    world.pass(MINUTE);
+    assert_eq!((copies(&world), world.ordered.len()), (vec!["eu"], 0));
+    assert!(message(&world, "web", "Ready").contains("2 with an agent that is too old"));
+    announce(&mut world, "us", true);
+    world.settle();
+    assert_eq!(copies(&world), ["us"]);
+}
+
+#[test]
+fn rule_05_a_new_fenced_component_waits_for_one_that_was_removed() {
+    let (mut world, _) = running();
+    world.agent("eu").up = false;
+    let policies = json!([fenced(), placement(json!({"mode": "Duplicated", "clusters": ["us"]}))]);
+    world.apply_components("web", &[("renamed", 2)], policies);
+    world.pass(MINUTE);
+    assert!(world.running("us").is_empty());
+    assert!(message(&world, "web", "Ready").contains("starts in us when web has stopped in eu"));
+    world.agent("eu").up = true;
+    world.pass(10_000);
+    assert!(copies(&world).is_empty());
+    assert_eq!(world.running("us"), ["renamed"]);
 }
