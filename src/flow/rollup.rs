@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::service::Service;
@@ -105,10 +106,11 @@ pub fn status(now: Now, facts: &Facts<'_>) -> Value {
         "status": progress.phase(),
         "observedGeneration": facts.application.metadata.generation,
         "conditions": conditions(now, facts, &progress),
-        "services": shown,
         "serviceCounts": {"total": progress.services, "healthy": progress.healthy},
-        "appliedResources": applied_resources(facts),
     });
+    // `json!` would copy the lists.
+    status["services"] = shown.into();
+    status["appliedResources"] = applied_resources(facts).into();
     if let Some((name, revision)) = facts.revision {
         status["latestRevision"] =
             json!({"name": name, "revision": revision.number, "revisionHash": revision.spec_digest.short()});
@@ -356,8 +358,7 @@ impl<'a> Progress<'a> {
 }
 
 fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Conditions {
-    let previous = facts.previous.get("conditions").cloned().unwrap_or(Value::Null);
-    let mut conditions: Conditions = serde_json::from_value(previous).unwrap_or_default();
+    let mut conditions = Conditions::deserialize(&facts.previous["conditions"]).unwrap_or_default();
     let mut set = |type_: &str, (status, reason, message): (Truth, &str, String)| {
         conditions.set(Condition {
             type_: type_.to_owned(),
@@ -549,10 +550,10 @@ fn placement_json(facts: &Facts<'_>, placement: &Placement) -> Value {
     let mut told = json!({
         "decision": placement.decision,
         "sum": sum(facts, placement),
-        "rows": rows,
-        "refusals": refusals.collect::<Vec<_>>(),
         "unplaced": placement.unplaced,
     });
+    told["rows"] = rows.into();
+    told["refusals"] = refusals.collect();
     if !placement.holds.is_empty() {
         told["holds"] = holds(placement).into();
     }

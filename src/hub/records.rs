@@ -180,7 +180,7 @@ pub fn chunk_keys(placement: &Placement) -> impl Iterator<Item = Key> + '_ {
 /// The stored form of one of our own values.
 pub fn value<T: Serialize + ?Sized>(value: &T) -> Bytes {
     // Our own types serialise to plain JSON; a value that could not would be a defect of its type.
-    object::encode(&serde_json::to_value(value).unwrap_or_default())
+    object::encode_record(value).unwrap_or_default()
 }
 
 /// All placements, put together from what the store says. Fed with single changes, then told when a transaction is

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use serde::{Serializer, de::DeserializeOwned};
 use serde_json::{Map, Value, value::RawValue};
 
 use super::{Entry, Revision};
@@ -39,6 +39,25 @@ pub fn encode(object: &Value) -> Bytes {
         other => write_json(&mut out, other),
     }
     out.into()
+}
+
+/// The value to store for a record that the API does not serve.
+pub fn encode_record<T: serde::Serialize + ?Sized>(record: &T) -> Result<Bytes, Invalid> {
+    let mut out = vec![FORMAT];
+    serde_json::to_writer(&mut out, record).map_err(Invalid::Json)?;
+    Ok(out.into())
+}
+
+/// A stored object with another status, in the bytes that [`encode`] would give. The other fields are copied as text.
+pub fn with_status(value: &Bytes, status: &Value) -> Result<Bytes, Invalid> {
+    let json = json(value)?;
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).map_err(Invalid::Json)?;
+    let status = serde_json::value::to_raw_value(status).map_err(Invalid::Json)?;
+    fields.insert(STATUS.into(), &status);
+    let metadata = fields.remove_entry(METADATA);
+    let mut out = vec![FORMAT];
+    serde_json::Serializer::new(&mut out).collect_map(metadata.into_iter().chain(fields)).map_err(Invalid::Json)?;
+    Ok(out.into())
 }
 
 fn write_object(out: &mut Vec<u8>, fields: &Map<String, Value>) {
@@ -209,6 +228,16 @@ mod tests {
 
     proptest! {
         #[test]
+    fn a_replaced_status_gives_the_bytes_of_the_whole_object() {
+        let mut object = json!({"kind": "X", "metadata": {"name": "a"}, "spec": {"status": "\n"}, "zone": 1.5});
+        for status in [json!({"phase": "new"}), json!({})] {
+            let before = encode(&object);
+            object["status"] = status;
+            assert_eq!(with_status(&before, &object["status"]).unwrap(), encode(&object));
+        }
+    }
+
+    #[test]
         fn only_the_resource_version_is_lost(object in json_value()) {
             prop_assert_eq!(decode(&encode(&object)).unwrap(), without_resource_version(&object));
         }

@@ -166,6 +166,7 @@ impl Controller {
             self.brake.forget(uid);
             self.on_capacity_lost(now, uid);
             self.members.remove(uid);
+            self.reservations.mark_stale(uid);
             self.outages.remove(uid);
             self.failover.forget(uid);
             self.clusters_due.remove(uid);

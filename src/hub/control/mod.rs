@@ -424,7 +424,7 @@ impl Controller {
             self.on_victim(now, application);
         }
         for application in &touched.placements {
-            self.reserve(application);
+            self.reserve_stored(application);
             self.on_claims(now, application);
             self.on_victim(now, application);
         }

@@ -45,6 +45,8 @@ pub struct Reservations {
     homes: BTreeMap<Uid, BTreeSet<Uid>>,
     /// Clusters whose room has to be computed again.
     stale: BTreeSet<Uid>,
+    /// The room of each cluster without reservations, until its sketch changes.
+    measured: BTreeMap<Uid, Room>,
     doubts: BTreeMap<Uid, Doubt>,
     /// (cluster, Application) → since when it is refused there; absent once its room is given back.
     refused: BTreeMap<(Uid, Uid), u64>,
@@ -162,7 +164,9 @@ impl Reservations {
         (doubts, refused)
     }
 
+    /// The sketch of a cluster has changed, or the cluster is gone.
     pub fn mark_stale(&mut self, cluster: &Uid) {
+        self.measured.remove(cluster);
         self.stale.insert(cluster.clone());
     }
 
@@ -170,8 +174,8 @@ impl Reservations {
         std::mem::take(&mut self.stale)
     }
 
-    pub fn room(&self, cluster: &Uid, sketch: &Sketch) -> Room {
-        let mut room = Room::of(sketch);
+    pub fn room(&mut self, cluster: &Uid, sketch: &Sketch) -> Room {
+        let mut room = self.measured.entry(cluster.clone()).or_insert_with(|| Room::of(sketch)).clone();
         let Some(held) = self.clusters.get(cluster) else { return room };
         let mut sums = held.sums.iter().peekable();
         while let Some((demand, replicas)) = sums.next() {

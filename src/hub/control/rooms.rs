@@ -79,6 +79,16 @@ impl Controller {
         self.reservations.set_all(application, reserved);
     }
 
+    /// A placement was stored. If this leader wrote it, its room has been reserved since the write began, and the end of
+    /// the lane gives back the room of its predecessor.
+    pub(super) fn reserve_stored(&mut self, application: &Uid) {
+        let written = self.lanes.get(application).and_then(|lane| lane.placement.clone());
+        let is_own = written.is_some() && written == self.index.placement(application);
+        if !is_own || self.claims.is_claiming(application) {
+            self.reserve(application);
+        }
+    }
+
     pub(super) fn reserve_in(&mut self, application: &Uid, cluster: &Uid) {
         let being_written = self.lanes.get(application).is_some_and(|lane| lane.placement.is_some());
         let is_certain = !being_written && self.reservations.doubted(application).is_none();

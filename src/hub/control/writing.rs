@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -35,15 +36,13 @@ impl Controller {
         next: Option<Placement>,
     ) {
         let uid = &stored.view.metadata.uid;
-        let mut object = stored.object();
-        let before = object["status"].take();
+        let before = summary(stored);
         let known = self.index.placement(uid);
         let placement = next.as_ref().or(known.as_deref());
         let status = self.status(now, stored, &before, snapshot.as_ref(), placement);
-        let finalizers = &stored.view.metadata.finalizers;
-        let ours = finalizers.iter().any(|finalizer| finalizer == WORKS_FINALIZER);
+        let value = with_status(stored, &status);
         let fresh = snapshot.as_ref().is_some_and(|snapshot| !snapshot.pieces.is_empty());
-        if status == before && next.is_none() && !fresh && ours {
+        if value == stored.entry.value && next.is_none() && !fresh {
             return;
         }
         let moved = next.as_ref().filter(|next| !known.as_deref().is_some_and(|known| differ_in_runs(known, next)));
@@ -51,13 +50,7 @@ impl Controller {
         if let Some((known, next)) = known.as_deref().zip(moved) {
             self.tell_of_staying(now, stored, snapshot.as_ref(), (known, next));
         }
-        if !ours {
-            let mut finalizers = finalizers.clone();
-            finalizers.push(WORKS_FINALIZER.to_owned());
-            object["metadata"]["finalizers"] = json!(finalizers);
-        }
-        object["status"] = status;
-        let mut plan = self.application_plan(stored, encode(object));
+        let mut plan = self.application_plan(stored, value);
         if let Some(snapshot) = snapshot.filter(|_| fresh) {
             plan.revision = Some((snapshot.name, snapshot.revision));
             plan.pieces = snapshot.pieces;
@@ -126,7 +119,7 @@ impl Controller {
     }
 
     pub(super) fn status_of_deleted(&self, now: Now, stored: &StoredApplication, placement: &Placement) -> Value {
-        let previous = stored.object()["status"].take();
+        let previous = summary(stored);
         self.status(now, stored, &previous, None, Some(placement))
     }
 
@@ -187,6 +180,40 @@ impl Controller {
         let about = About { gvk: APPLICATION.gvk.clone(), name: metadata.object_name(), uid: metadata.uid.clone() };
         self.note(now, &Note { about, warning, reason: reason.into(), message });
     }
+}
+
+/// The phase and the conditions of the stored status. The next status depends on nothing else of it.
+fn summary(stored: &StoredApplication) -> Value {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Status {
+        status: Value,
+        conditions: Value,
+    }
+    #[derive(Default, Deserialize)]
+    struct Object {
+        status: Status,
+    }
+    let Object { status: Status { status, conditions } } = object::view(&stored.entry.value).unwrap_or_default();
+    Value::from_iter([("status", status), ("conditions", conditions)])
+}
+
+/// The stored form of an Application with this status and with the hub's finalizer.
+fn with_status(stored: &StoredApplication, status: &Value) -> Bytes {
+    let finalizers = &stored.view.metadata.finalizers;
+    let has_finalizer = finalizers.iter().any(|finalizer| finalizer == WORKS_FINALIZER);
+    if has_finalizer
+        && let Ok(value) = object::with_status(&stored.entry.value, status)
+        && value.len() <= STORED_OBJECT_BYTES_MAX
+    {
+        return value;
+    }
+    let mut object = stored.object();
+    if !has_finalizer {
+        object["metadata"]["finalizers"] = finalizers.iter().map(String::as_str).chain([WORKS_FINALIZER]).collect();
+    }
+    object["status"] = status.clone();
+    encode(object)
 }
 
 /// The stored form; if it would be too large, with a status of only conditions and counts.
