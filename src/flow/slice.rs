@@ -24,7 +24,10 @@ use crate::model::{
     report::ObjectState,
     revision::{RenderedComponent, Revision},
     run::Run,
-    work::{FENCED_FEATURE, Manifest, ORPHAN, PLACEMENT_AUTHOR, RUNS_FEATURE, Removal, RemovalReason, holds_data},
+    work::{
+        FENCED_FEATURE, Manifest, ORPHAN, PLACEMENT_AUTHOR, RELEASE_FEATURE, RUNS_FEATURE, Removal, RemovalReason,
+        holds_data, holds_objects,
+    },
 };
 
 /// Inputs of the next placement, besides the solution.
@@ -493,8 +496,12 @@ pub fn work<'r>(
         reason => reason,
     };
     let removals = row.removals.iter().map(|removal| Removal { reason: reason(removal), ..removal.clone() });
-    let features =
-        [(orphans, ORPHAN), (row.runs.iter().any(Run::is_elsewhere), RUNS_FEATURE), (row.fenced, FENCED_FEATURE)];
+    let features = [
+        (orphans, ORPHAN),
+        (row.runs.iter().any(Run::is_elsewhere), RUNS_FEATURE),
+        (row.fenced, FENCED_FEATURE),
+        (row.removals.iter().any(|removal| holds_objects(&removal.object.gvk)), RELEASE_FEATURE),
+    ];
     Ok(Arc::new(Work {
         application: revision.application.clone(),
         application_uid: revision.application_uid.clone(),

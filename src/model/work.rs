@@ -38,6 +38,8 @@ pub struct Work {
 
 /// Feature of a work with runs of other clusters: an agent that ignored them would begin them again.
 pub const RUNS_FEATURE: &str = "runs";
+/// A work with the removal of an object that [`holds_objects`] needs this feature: an older agent would delete the object.
+pub const RELEASE_FEATURE: &str = "release";
 
 /// Feature of a work with a fenced component (rule 5). The agent confirms a removal only when the pods of the object are gone,
 /// and applies the work only while the hub confirms that it is current.
