@@ -1,15 +1,15 @@
 //! Preflight: what a cluster is asked about an Application that it would run after a failover.
 //!
-//! Must never: give the cluster the values of Secrets, ConfigMaps, environment variables or arguments. The Application is
-//! not in its slice (rule 10).
+//! Must never: give the cluster the values of Secrets, ConfigMaps, annotations, environment variables or arguments. The
+//! Application is not in its slice (rule 10).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
 
 use crate::{
-    kinds::application::LAST_APPLIED_ANNOTATION,
+    kinds::application::ADOPT_ANNOTATION,
     model::{
         Digest, ObjectRef,
         revision::RenderedManifest,
@@ -23,6 +23,9 @@ pub type BlobReader<'a> = &'a dyn Fn(&Digest) -> Option<Bytes>;
 
 /// `{}` in base64: a valid value for every type of Secret.
 const PLACEHOLDER: &str = "e30=";
+/// Annotations that decide whether an object is accepted. Any other one may contain a token, or a copy of a Secret.
+const KEPT_ANNOTATIONS: [&str; 3] =
+    [ADOPT_ANNOTATION, "kubernetes.io/ingress.class", "kubernetes.io/service-account.name"];
 /// More than the group, version and kind of a needed object take in a message.
 const KIND_BYTES: usize = 64;
 
@@ -35,15 +38,21 @@ pub struct Checklist {
     pub needs: BTreeSet<ObjectRef>,
 }
 
-impl Checklist {
-    /// Adds what the object of a manifest needs.
-    pub fn add_needs(&mut self, manifest: &RenderedManifest, blobs: BlobReader<'_>) {
-        // These may be large, and reference nothing.
-        if !matches!(manifest.object.gvk.kind.as_str(), "ConfigMap" | "Secret") {
-            self.needs.extend(read(blobs, &manifest.blob).iter().flat_map(needs));
-        }
-    }
+/// What the objects of manifests need, by blob. A manifest is parsed once, for all clusters and losses.
+#[derive(Debug, Default)]
+pub struct NeedsCache(BTreeMap<Digest, BTreeSet<ObjectRef>>);
 
+impl NeedsCache {
+    pub fn of(&mut self, manifest: &RenderedManifest, blobs: BlobReader<'_>) -> &BTreeSet<ObjectRef> {
+        self.0.entry(manifest.blob).or_insert_with(|| match manifest.object.gvk.kind.as_str() {
+            // These may be large, and reference nothing.
+            "ConfigMap" | "Secret" => BTreeSet::new(),
+            _ => read(blobs, &manifest.blob).as_ref().map(needs).unwrap_or_default(),
+        })
+    }
+}
+
+impl Checklist {
     /// The objects and needs of a preflight. The error says why there is none: a blob is gone, or it would be too large.
     pub fn preflight(&self, blobs: BlobReader<'_>) -> Result<Preflight, &'static str> {
         let mut bytes: usize = self.needs.iter().map(|need| KIND_BYTES + need.name.to_string().len()).sum();
@@ -74,13 +83,23 @@ fn redacted(mut object: Value) -> Value {
         let values = object.get_mut(field).and_then(Value::as_object_mut).into_iter().flatten();
         values.for_each(|(_, value)| *value = placeholder.into());
     }
-    if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
-        annotations.remove(LAST_APPLIED_ANNOTATION);
-    }
+    remove_annotations(&mut object);
     for list in ["initContainers", "containers"] {
         pod_spec_mut(&mut object).and_then(|spec| spec.get_mut(list)).into_iter().for_each(redact_containers);
     }
     object
+}
+
+/// Of the object and of all templates in it.
+fn remove_annotations(part: &mut Value) {
+    if let Some(annotations) = part.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.retain(|key, _| KEPT_ANNOTATIONS.contains(&key.as_str()));
+    }
+    match part {
+        Value::Array(items) => items.iter_mut().for_each(remove_annotations),
+        Value::Object(fields) => fields.values_mut().for_each(remove_annotations),
+        _ => {}
+    }
 }
 
 /// Commands, arguments, and the values of variables and HTTP headers, also in probes and hooks.
@@ -92,5 +111,25 @@ fn redact_containers(part: &mut Value) {
             "value" => *value = "".into(),
             _ => redact_containers(value),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_manifest_is_parsed_once() {
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"priorityClassName": "high"}});
+        let manifest = RenderedManifest {
+            object: ObjectRef::of(&pod).expect("an object"),
+            blob: Digest::of_json(&pod),
+            run: None,
+        };
+        let mut cache = NeedsCache::default();
+        assert_eq!(cache.of(&manifest, &|_| Some(Bytes::from(pod.to_string()))).len(), 1);
+        assert_eq!(cache.of(&manifest, &|_| None).len(), 1);
     }
 }

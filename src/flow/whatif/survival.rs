@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     drill::{self, Component, Need, Reserve, Tenant},
-    preflight::{BlobReader, Checklist},
+    preflight::{BlobReader, Checklist, NeedsCache},
     replan::{Decided, HINTED_MAX, Replan},
 };
 use crate::{
@@ -48,6 +48,7 @@ pub struct Survey {
     pub needs_regions: bool,
     /// Searches for hints so far.
     pub hinted: usize,
+    pub needs: NeedsCache,
 }
 
 /// What the scheduler says about one Application, over all losses.
@@ -73,8 +74,8 @@ pub struct SurvivalVerdict {
     pub reason: &'static str,
     /// For the column.
     pub message: String,
-    /// Figures and what would help; may be empty.
-    pub advice: String,
+    /// For the condition: with figures and what would help. It is stored, so it is the same as long as the facts are.
+    pub warning: String,
 }
 
 /// One loss while it is replanned.
@@ -122,8 +123,11 @@ impl Scenario {
     /// Decides about the next Application in the order of [`Replan::position`].
     pub fn decide(&mut self, survey: &mut Survey, tenant: &Tenant<'_>, blobs: BlobReader<'_>) {
         let decided = self.replan.decide(&mut self.fleet, tenant);
-        let checklists: Vec<_> =
-            decided.grown.iter().map(|to| (to, self.checklist(tenant, &decided, to, blobs))).collect();
+        let checklists: Vec<_> = decided
+            .grown
+            .iter()
+            .map(|to| (to, self.checklist(tenant, &decided, to, &mut survey.needs, blobs)))
+            .collect();
         let required = tenant.problem.failover_policy().survive.map(|survive| survive.any);
         survey.needs_regions |= required == Some(FailureDomain::Region);
         if self.loss.domain > required.unwrap_or(FailureDomain::Cluster) {
@@ -160,7 +164,7 @@ impl Scenario {
         if outlook.is_required && decided.lacks_room(tenant, &worst.name) && survey.hinted < HINTED_MAX {
             survey.hinted += 1;
             let hints = self.replan.hints(&mut self.fleet, tenant, &decided);
-            verdict.advice.extend(hints.iter().take(2).map(|hint| format!("; {}", hint.message)));
+            verdict.warning.extend(hints.iter().take(2).map(|hint| format!("; {}", hint.message)));
         }
         outlook.gap = Some((unplaced, verdict));
     }
@@ -184,7 +188,14 @@ impl Scenario {
         }
     }
 
-    fn checklist(&mut self, tenant: &Tenant<'_>, decided: &Decided, cluster: &Uid, blobs: BlobReader<'_>) -> Checklist {
+    fn checklist(
+        &mut self,
+        tenant: &Tenant<'_>,
+        decided: &Decided,
+        cluster: &Uid,
+        needs: &mut NeedsCache,
+        blobs: BlobReader<'_>,
+    ) -> Checklist {
         let row = tenant.placement.rows.iter().find(|row| row.cluster == *cluster);
         let runs = |name: &String| decided.solution.shares.get(cluster).is_some_and(|shares| shares.contains_key(name));
         let provided = self.provided.entry(cluster.clone()).or_default();
@@ -193,7 +204,7 @@ impl Scenario {
             let is_new = row.is_none_or(|row| !row.components.contains_key(&component.name));
             for manifest in &component.manifests {
                 provided.insert(manifest.object.clone());
-                checklist.add_needs(manifest, blobs);
+                checklist.needs.extend(needs.of(manifest, blobs).iter().cloned());
                 checklist.manifests.extend(is_new.then_some(manifest.blob));
             }
         }
@@ -211,9 +222,11 @@ impl Scenario {
                 }
                 false => "no other cluster is ready".to_owned(),
             };
-            let advice =
-                format!("it needs {} in other clusters, and there is no room for {}", need.needed, need.lacking);
-            return SurvivalVerdict { advice, ..SurvivalVerdict::new(Truth::False, "NoRoom", message) };
+            let warning = format!(
+                "{message}: it needs {} in other clusters, and there is no room for {}",
+                need.needed, need.lacking
+            );
+            return SurvivalVerdict { warning, ..SurvivalVerdict::new(Truth::False, "NoRoom", message) };
         };
         let has_volume = tenant.problem.components.iter().any(|component| {
             component.manifests.iter().any(|manifest| manifest.object.gvk.kind == "PersistentVolumeClaim")
@@ -231,7 +244,7 @@ impl Scenario {
             Wait::MovedRecently => "it failed over a short time ago".to_owned(),
         };
         SurvivalVerdict {
-            advice: format!("{} {}", worst.name, worst.message),
+            warning: format!("{message}: {} {}", worst.name, worst.message),
             ..SurvivalVerdict::new(Truth::False, "DoesNotMove", message)
         }
     }
@@ -257,7 +270,10 @@ impl Outlook {
                 Some(PreflightOutcome::NoDryRun) => note = ", no dry run",
                 Some(PreflightOutcome::Unknown(why)) => unknown = Some(format!("{cluster}: {why}")),
                 Some(PreflightOutcome::Refused(why)) => {
-                    return Some(SurvivalVerdict::new(Truth::False, "Refused", format!("{cluster} refuses {why}")));
+                    // The text of a webhook may differ at each attempt, for example by a request id.
+                    let warning = format!("{cluster} refuses an object; status.survives has the reason");
+                    let verdict = SurvivalVerdict::new(Truth::False, "Refused", format!("{cluster} refuses {why}"));
+                    return Some(SurvivalVerdict { warning, ..verdict });
                 }
                 Some(PreflightOutcome::Missing(objects)) => {
                     let names: Vec<String> = objects.iter().map(ObjectRef::kind_and_name).collect();
@@ -283,11 +299,6 @@ impl SurvivalVerdict {
     fn new(status: Truth, reason: &'static str, message: String) -> Self {
         // Parts of the message come from a member cluster, and are printed in a table.
         let message = cut(message.replace(char::is_control, " "), SURVIVAL_BYTES_MAX);
-        Self { status, reason, message, advice: String::new() }
-    }
-
-    /// The message with the advice.
-    pub fn warning(&self) -> String {
-        if self.advice.is_empty() { self.message.clone() } else { format!("{}: {}", self.message, self.advice) }
+        Self { status, reason, warning: message.clone(), message }
     }
 }

@@ -5,10 +5,12 @@
 //! never: delay decisions, or write anything but a change of the condition `SurvivalAtRisk` (rule 13).
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
+use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{
@@ -43,6 +45,8 @@ const COST_PER_PAUSE_MS: usize = 5;
 const APPLICATION_COST: usize = 5;
 const PREFLIGHT_COST: usize = 20;
 const HINTS_COST: usize = 1_000;
+/// Bytes of manifests that are parsed for one unit.
+const BYTES_PER_COST: usize = 500;
 /// Clusters of the fleet that add one unit to a decision, and to a copy of the fleet.
 const CLUSTERS_PER_DECISION_COST: usize = 100;
 const CLUSTERS_PER_COPY_COST: usize = 10;
@@ -224,9 +228,15 @@ impl Controller {
         };
         let subject = self.to_check(now, &application)?;
         let (tenant, hinted) = (subject.tenant()?, round.survey.hinted);
-        scenario.decide(&mut round.survey, &tenant, &|blob| self.index.blobs.get(blob));
+        let parsing = Cell::new(0);
+        scenario.decide(&mut round.survey, &tenant, &|blob| self.blob_to_parse(blob, &parsing));
         let each = tenant.placement.rows.len() + self.fleet.len() / CLUSTERS_PER_DECISION_COST;
-        Some(each * tenant.problem.components.len() + (round.survey.hinted - hinted) * HINTS_COST)
+        Some(each * tenant.problem.components.len() + (round.survey.hinted - hinted) * HINTS_COST + parsing.get())
+    }
+
+    /// Adds to `cost` what it takes to parse the blob.
+    fn blob_to_parse(&self, blob: &Digest, cost: &Cell<usize>) -> Option<Bytes> {
+        self.index.blobs.get(blob).inspect(|bytes| cost.set(cost.get() + bytes.len().div_ceil(BYTES_PER_COST)))
     }
 
     /// An Application whose spec has a stored revision, and that is not being deleted.
@@ -266,20 +276,19 @@ impl Controller {
 
     /// Returns the cost.
     fn send_preflight(&mut self, now: Now, id: u64, application: Uid, cluster: Uid) -> usize {
+        let parsing = Cell::new(0);
         let make = || {
             let (stored, checked) = self.checkable(&application).zip(self.checks.checked.get(&application))?;
             // After an edit, the policies may no longer allow this cluster.
             let checklist =
                 checked.outlook.checklists.get(&cluster).filter(|_| checked.spec_digest == stored.spec_digest)?;
             let (namespace, prepares) = (stored.view.metadata.namespace.clone(), checked.outlook.is_required);
-            let preflight = checklist.preflight(&|blob| self.index.blobs.get(blob));
+            let preflight = checklist.preflight(&|blob| self.blob_to_parse(blob, &parsing));
             Some(preflight.map(|preflight| Preflight { id, application, namespace, prepares, ..preflight }))
         };
         match make().unwrap_or(Err("the Application has changed")) {
             Ok(preflight) => {
-                let cost = PREFLIGHT_COST + preflight.objects.len();
                 self.effects.push(Effect::Preflight { cluster, preflight: Arc::new(preflight) });
-                cost
             }
             Err(why) => {
                 self.on_preflight(
@@ -287,9 +296,9 @@ impl Controller {
                     &cluster,
                     PreflightResult { id, outcome: PreflightOutcome::Unknown(why.into()) },
                 );
-                PREFLIGHT_COST
             }
         }
+        PREFLIGHT_COST + parsing.get()
     }
 
     /// The verdict about an Application, if all findings are there. A change of its condition is written.
@@ -306,7 +315,7 @@ impl Controller {
         let verdict = checked.outlook.verdict(&outcomes)?;
         checked.risk = match verdict.status {
             Truth::False if checked.outlook.is_required => {
-                Risk::Found { reason: verdict.reason, message: verdict.warning() }
+                Risk::Found { reason: verdict.reason, message: verdict.warning }
             }
             Truth::Unknown if checked.outlook.is_required => Risk::Unknown,
             _ => Risk::Absent,

@@ -66,7 +66,7 @@ fn deployment(name: &str, secret: &str) -> Value {
         "args": ["--password=hunter2"], "env": [{"name": "PASSWORD", "value": "hunter2"}],
     });
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
-        "spec": {"template": {"spec": {"containers": [container]}}}})
+        "spec": {"template": {"metadata": {"annotations": {"token": "hunter2"}}, "spec": {"containers": [container]}}}})
 }
 
 /// All that `apply` adds runs in `eu`; the other clusters join later.
@@ -127,6 +127,7 @@ fn checks_are_repeated_after_an_edit_and_every_hour_and_write_nothing() {
 #[test]
 fn rule_10_only_the_chosen_cluster_gets_a_preflight_and_without_confidential_values() {
     let mut secret = object("Secret", "db");
+    secret["metadata"]["annotations"] = json!({"kapp.k14s.io/original": "hunter2"});
     (secret["data"], secret["stringData"]) = (json!({"a": "hunter2="}), json!({"b": "hunter2"}));
     let mut world =
         in_eu(&[("ap", 2), ("us", 20)], |world| objects(world, "api", json!([deployment("api", "db"), secret])));
@@ -157,6 +158,19 @@ fn only_the_answer_to_the_current_question_counts() {
     answer(&mut world, "us", id);
     world.pass(MINUTE);
     assert_eq!(survives(&world, "web"), "Unknown: us: the agent does not answer; it may be too old");
+}
+
+#[test]
+fn rule_13_a_refusal_with_changing_text_is_written_once() {
+    let mut world = World::with(&[("eu", 40), ("us", 20)]);
+    world.agent("us").refuses = true;
+    world.apply("web", 1, json!([failover(json!({"survive": {"any": "cluster"}}))]));
+    world.pass(MINUTE);
+    assert!(warning(&world, "web").is_some());
+    let (stored, shown) = (world.app("web"), survives(&world, "web"));
+    world.pass(6 * MINUTE);
+    assert_ne!(survives(&world, "web"), shown);
+    assert_eq!(world.app("web"), stored);
 }
 
 #[test]

@@ -448,7 +448,11 @@ impl Agent {
         self.preflights.push(preflight.clone());
         let mut missing = preflight.needs.clone();
         missing.retain(|need| !self.provided.contains(&need.name.name));
-        let outcome = if missing.is_empty() { PreflightOutcome::Passed } else { PreflightOutcome::Missing(missing) };
+        let outcome = match (self.refuses, missing.is_empty()) {
+            (true, _) => PreflightOutcome::Refused(format!("request {}", preflight.id)),
+            (false, true) => PreflightOutcome::Passed,
+            (false, false) => PreflightOutcome::Missing(missing),
+        };
         (self.up && !self.is_old).then_some(PreflightResult { id: preflight.id, outcome })
     }
 
