@@ -21,7 +21,7 @@ test: prerequisites lint deny ## Everything: format, lints, dependencies, unit, 
 	@e2e/tools/prometheus.sh >/dev/null
 	cargo test --locked --workspace --no-run
 	@nice cargo test --locked --workspace --lib >target/library-tests.log 2>&1 & library=$$!; \
-	cargo test --locked --workspace --test e2e -- --test-threads=4; e2e=$$?; wait $$library; library=$$?; \
+	cargo test --locked --workspace --test e2e -- --test-threads=6; e2e=$$?; wait $$library; library=$$?; \
 	cat target/library-tests.log; exit $$((e2e | library))
 
 torture: prerequisites ## Kill, stop, cut off and starve real replicas a thousand times (KILLS=…); takes an hour or two

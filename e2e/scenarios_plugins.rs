@@ -17,17 +17,13 @@ use crate::federation::{Federation, HANSE, SOON};
 use crate::process::Process;
 use crate::{run, wait};
 
-/// The plug-in of `deploy/examples`, built as whoever reads it would build it.
+/// The plug-in of `deploy/examples`. Cargo is not called from here: with the features and the environment of a test, it
+/// would compile the workspace a second time.
 #[track_caller]
 fn example() -> PathBuf {
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["build", "--quiet", "--example", "placement-plugin"]).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let directory = Path::new(HANSE).parent().expect("a directory");
-    if directory.ends_with("release") {
-        command.arg("--release");
-    }
-    assert!(command.status().expect("run cargo").success(), "the example is built");
-    directory.join("examples/placement-plugin")
+    let program = Path::new(HANSE).with_file_name("examples/placement-plugin");
+    assert!(program.exists(), "{} is missing: run `cargo test --workspace --no-run`", program.display());
+    program
 }
 
 #[track_caller]
