@@ -228,16 +228,6 @@ mod tests {
 
     proptest! {
         #[test]
-    fn a_replaced_status_gives_the_bytes_of_the_whole_object() {
-        let mut object = json!({"kind": "X", "metadata": {"name": "a"}, "spec": {"status": "\n"}, "zone": 1.5});
-        for status in [json!({"phase": "new"}), json!({})] {
-            let before = encode(&object);
-            object["status"] = status;
-            assert_eq!(with_status(&before, &object["status"]).unwrap(), encode(&object));
-        }
-    }
-
-    #[test]
         fn only_the_resource_version_is_lost(object in json_value()) {
             prop_assert_eq!(decode(&encode(&object)).unwrap(), without_resource_version(&object));
         }
@@ -311,5 +301,15 @@ mod tests {
             error.to_string(),
             "a stored object has the unknown format '2': it was written by a newer version of hanse"
         );
+    }
+
+    #[test]
+    fn a_replaced_status_gives_the_bytes_of_the_whole_object() {
+        let mut object = json!({"kind": "X", "metadata": {"name": "a"}, "spec": {"status": "\n"}, "zone": 1.5});
+        for status in [json!({"phase": "new"}), json!({})] {
+            let before = encode(&object);
+            object["status"] = status;
+            assert_eq!(with_status(&before, &object["status"]).unwrap(), encode(&object));
+        }
     }
 }
