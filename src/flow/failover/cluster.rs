@@ -138,8 +138,9 @@ impl Watched<'_> {
             (_, None) => self.stored_ms(Truth::Unknown).map_or(0, |unknown_ms| unknown_ms + self.grace_ms),
             (_, Some(_)) => 0,
         };
-        // A user knows that it is lost: nothing has to be waited for.
-        let requested_ms = self.requested_by().map_or(0, |_| LONG_GRACES * self.grace_ms);
+        // A user knows that it is lost: nothing has to be waited for. That says nothing of a silence after its return.
+        let is_back = FailoverPhase::of(self.cluster) == Some(FailoverPhase::Returning);
+        let requested_ms = self.requested_by().filter(|_| !is_back).map_or(0, |_| LONG_GRACES * self.grace_ms);
         // A drill never lasts long enough to preempt.
         let most_ms = self.drilled_by().map_or(u64::MAX, |_| (FINAL_GRACES - 1) * self.grace_ms);
         Some(self.silent_ms.max(stored_ms).max(requested_ms).min(most_ms))

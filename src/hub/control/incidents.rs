@@ -143,7 +143,7 @@ impl Controller {
     /// Notes whether most clusters are silent: for some time after that, none fails over by itself.
     pub(super) fn note_silence(&mut self, now_ms: u64) {
         let is_expected = |member: &Member| !matches!(member.state, State::Stopped | State::Unreachable);
-        let Census { all, heard } = self.census(|uid, _| !self.failover.is_lost(uid), is_expected);
+        let Census { all, heard } = self.census(|uid, _| !self.is_known_lost(uid), is_expected);
         if heard * 2 < all {
             self.failover.calm_ms = now_ms + CALM_GRACES * self.settings.grace_ms;
         }
@@ -179,11 +179,16 @@ impl Controller {
         });
         let pausing = self.failover.pauses_ms.iter().filter(|(other, until_ms)| *other != uid && now_ms < **until_ms);
         Surroundings {
-            others: self.census(|other, _| other != uid && !self.failover.is_lost(other), Member::is_heard),
+            others: self.census(|other, _| other != uid && !self.is_known_lost(other), Member::is_heard),
             region,
             were_most_silent: now_ms < self.failover.calm_ms,
             failed_over: pausing.filter_map(|(other, _)| Some(self.fleet.get(other)?.name.clone())).collect(),
         }
+    }
+
+    /// Whether a cluster has failed over and is still silent. Its silence says nothing about the hub's network.
+    fn is_known_lost(&self, cluster: &Uid) -> bool {
+        self.failover.is_lost(cluster) && !self.members.get(cluster).is_some_and(Member::is_heard)
     }
 
     fn census(&self, is_meant: impl Fn(&Uid, &Candidate) -> bool, is_heard: fn(&Member) -> bool) -> Census {

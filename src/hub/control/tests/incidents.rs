@@ -201,3 +201,13 @@ fn the_record_of_a_cluster_that_comes_and_goes_is_bounded() {
     assert!(incidents[0].steps[23].message.ends_with("ready for 120m"), "{incidents:?}");
     assert_eq!(flapped(World::with(&[("eu", 20)])).incidents.len(), 8, "alone, it never fails over");
 }
+
+#[test]
+fn a_cluster_that_is_back_counts_as_heard_for_the_brake() {
+    let mut world = World::with(&[("eu", 20), ("us", 20)]);
+    pass_with_eu(&mut world, false, 31 * MINUTE);
+    pass_with_eu(&mut world, true, MINUTE);
+    world.agent("us").up = false;
+    world.pass(MINUTE);
+    assert_eq!(reasons(&world, "us")[..2], ["ClusterSilent", "FailedOver"]);
+}
