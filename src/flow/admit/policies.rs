@@ -62,6 +62,11 @@ pub fn check(application: &Application, found: &mut Vec<FieldError>) {
                 Properties::visit(&policy.properties, &properties, &faults, |properties| {
                     failover::check(application, properties)
                 });
+                // YAML reads `{mode:Never}` as one key without a value, and `kubectl apply` drops such keys.
+                if policy.properties.as_object().is_some_and(|properties| properties.is_empty()) {
+                    let detail = "the policy sets nothing; check that a space follows each colon, as in {mode: Never}";
+                    faults.push(FieldError::new(&properties, Required, detail));
+                }
                 if application.spec.policies[..index].iter().any(|other| other.type_ == FailoverPolicy::TYPE) {
                     let detail = "an Application has one policy of this type";
                     faults.push(FieldError::new(format!("{path}.type"), Duplicate, detail));
