@@ -51,6 +51,10 @@ pub fn tell(seed: u64, mutant: Option<Mutant>, verbose: bool) -> World {
     let loses = mutant.is_none() && (seed % 4 == 2 || seed % 8 == 1);
     let mut story = Story { strict: world.check.divided_only, applications, ranked, world, nodes: 0, loses };
     story.begin();
+    // By chance alone, one story in a hundred has an Application that meets an object of another owner.
+    if seed % 100 >= 95 {
+        APPLICATIONS.iter().for_each(|name| story.settle_first(0, name));
+    }
     let parts: [fn(&mut Story); 7] = [
         Story::everything,
         Story::heal_and_wait,
