@@ -5,6 +5,9 @@ SHELL := /usr/bin/env bash
 CACHE := $(or $(HANSE_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/hanse)
 DENY_VERSION := 0.18.9
 DENY := $(CACHE)/cargo-deny-$(DENY_VERSION)/bin/cargo-deny
+# The whole suite runs hub, agent and simulator optimised, with assertions and overflow checks. A plain `cargo test` and
+# the demo do not: they would compile for longer than they run.
+TEST := cargo test --locked --workspace --config profile.test.package.hanse.opt-level=1
 
 .PHONY: demo test sim torture check lint deny advisories unit e2e bench clean help
 
@@ -19,9 +22,9 @@ demo: prerequisites ## Build and run three replicas of a hub with three simulate
 test: prerequisites lint deny ## Everything: format, lints, dependencies, unit, scenario, simulation, real control planes
 	@e2e/tools/build.sh >/dev/null
 	@e2e/tools/prometheus.sh >/dev/null
-	cargo test --locked --workspace --no-run
-	@nice cargo test --locked --workspace --lib >target/library-tests.log 2>&1 & library=$$!; \
-	cargo test --locked --workspace --test e2e -- --test-threads=6; e2e=$$?; wait $$library; library=$$?; \
+	$(TEST) --no-run
+	@nice $(TEST) --lib --no-fail-fast >target/library-tests.log 2>&1 & library=$$!; \
+	$(TEST) --test e2e -- --test-threads=6; e2e=$$?; wait $$library; library=$$?; \
 	cat target/library-tests.log; exit $$((e2e | library))
 
 torture: prerequisites ## Kill, stop, cut off and starve real replicas a thousand times (KILLS=…); takes an hour or two
@@ -47,7 +50,7 @@ advisories: $(DENY) ## Known advisories; needs the advisory database from the ne
 
 $(DENY):
 	@echo "installing cargo-deny $(DENY_VERSION) into $(dir $(@D)) (once, a few minutes)"
-	cargo install --locked --debug --quiet --version $(DENY_VERSION) --root $(abspath $(@D)/..) cargo-deny
+	cargo install --locked --quiet --version $(DENY_VERSION) --root $(abspath $(@D)/..) cargo-deny
 
 .PHONY: prerequisites
 prerequisites:
