@@ -115,7 +115,7 @@ impl Known {
         let is_edited = (&policies, &components) != (&problem.policies, &problem.components);
         // Rows of a file name no revision.
         let revisions = is_edited.then(|| (String::new(), components.clone())).into_iter().collect();
-        let last = is_edited.then_some(Last { policies, components });
+        let last = is_edited.then_some(Last { policies, components, turns: None });
         Problem { previous, last, running: Running { revisions, ..Running::default() }, ..problem }
     }
 

@@ -15,6 +15,7 @@ pub mod failover;
 pub mod observe;
 pub mod planted;
 pub mod render;
+pub mod rollout;
 pub mod rollup;
 pub mod runs;
 pub mod schedule;

@@ -25,6 +25,7 @@ use crate::{
         revision::Revision,
         survival::{Risk, SURVIVAL_AT_RISK},
     },
+    rollout::{self, Notice},
 };
 
 mod endpoints;
@@ -118,6 +119,9 @@ pub fn status(now: Now, facts: &Facts<'_>) -> Value {
     if let Some(placement) = facts.placement {
         status["placement"] = placement_json(facts, placement);
     }
+    if let Some(rollout) = facts.placement.and_then(rollout::status) {
+        status["rollout"] = json!(rollout);
+    }
     let endpoints = endpoints::endpoints(facts);
     if !endpoints.is_empty() {
         status["endpoints"] = endpoints.into();
@@ -144,6 +148,8 @@ struct Progress<'a> {
     removing: Vec<&'a str>,
     /// Clusters where removals wait because not everything before them is applied.
     delayed: Vec<&'a str>,
+    /// Why the newest revision does not run everywhere.
+    rollout: Option<Notice>,
 }
 
 impl<'a> Progress<'a> {
@@ -161,6 +167,7 @@ impl<'a> Progress<'a> {
         let stalled = services.iter().find(|service| service.stalled && !service.unknown);
         Self {
             facts,
+            rollout: facts.placement.and_then(|placement| rollout::summary(placement, facts.reports)),
             services: services.len(),
             healthy: services.iter().filter(|service| service.healthy).count(),
             behind: services.iter().filter(|service| service.behind).count(),
@@ -184,6 +191,10 @@ impl<'a> Progress<'a> {
         (!sentences.is_empty()).then(|| sentences.join("; "))
     }
 
+    fn failed_rollout(&self) -> Option<&Notice> {
+        self.rollout.as_ref().filter(|notice| notice.is_warning)
+    }
+
     fn fence(&self) -> Option<String> {
         fence::waiting(self.facts.placement?, self.facts.clusters)
     }
@@ -202,9 +213,10 @@ impl<'a> Progress<'a> {
             () if self.deleting() => "deleting",
             () if !self.facts.faults.is_empty() => "rendering",
             () if self.facts.placement.is_none() => "starting",
+            () if self.failed_rollout().is_some() => "workflowFailed",
             () if self.broken || self.unknown > 0 => "unhealthy",
             () if self.unplaced().is_some() || self.behind > 0 || self.healthy < self.services => "runningWorkflow",
-            () if self.fence().is_some() => "runningWorkflow",
+            () if self.fence().is_some() || self.rollout.is_some() => "runningWorkflow",
             () => "running",
         }
     }
@@ -217,6 +229,9 @@ impl<'a> Progress<'a> {
         }
         if !self.facts.faults.is_empty() {
             return (Truth::False, "RenderFailed", join(self.facts.faults));
+        }
+        if let Some(notice) = self.rollout.as_ref().filter(|notice| notice.is_warning || self.unplaced().is_none()) {
+            return (Truth::False, notice.reason, notice.message.clone());
         }
         if let Some(unplaced) = self.unplaced() {
             return (Truth::False, self.why_unplaced(), unplaced);
@@ -329,6 +344,9 @@ impl<'a> Progress<'a> {
         if let Some(words) = self.fence() {
             return (Truth::True, WAITING_FOR_FENCE, words);
         }
+        if let Some(Notice { is_warning, reason, message }) = &self.rollout {
+            return ((!is_warning).into(), reason, message.clone());
+        }
         // Removals that wait for a stalled service get no further either.
         let removing = self.removing.len() > if self.stalled.is_some() { self.delayed.len() } else { 0 };
         match () {
@@ -347,6 +365,9 @@ impl<'a> Progress<'a> {
     }
 
     fn stalled(&self) -> (Truth, &'static str, String) {
+        if let Some(notice) = self.failed_rollout().filter(|_| !self.deleting() && self.facts.faults.is_empty()) {
+            return (Truth::True, notice.reason, notice.message.clone());
+        }
         match (self.facts.faults.is_empty(), self.unplaced(), &self.stalled) {
             _ if self.deleting() => (Truth::False, "NotStalled", String::new()),
             (false, ..) => (Truth::True, "RenderFailed", join(self.facts.faults)),

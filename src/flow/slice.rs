@@ -23,6 +23,7 @@ use crate::model::{
     pointer,
     report::ObjectState,
     revision::{RenderedComponent, Revision},
+    rollout::RolloutState,
     run::Run,
     work::{
         FENCED_FEATURE, Manifest, ORPHAN, PLACEMENT_AUTHOR, RELEASE_FEATURE, RUNS_FEATURE, Removal, RemovalReason,
@@ -84,10 +85,22 @@ pub struct Cause<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// The change for one cluster, which may keep its revision.
-    fn in_cluster(&self, row: &'a Row, kept: &BTreeSet<Uid>) -> Self {
-        let own = (self.revisions)(&row.revision).filter(|_| kept.contains(&row.cluster));
-        Self { revision: own.map_or(self.revision, |own| (&row.revision, own)), ..*self }
+    /// The change for one cluster. `older` has the clusters that run another revision than the one that is decided.
+    fn in_cluster(&self, cluster: &Uid, older: &BTreeMap<Uid, (&'a str, &'a Revision)>) -> Self {
+        Self { revision: older.get(cluster).copied().unwrap_or(self.revision), ..*self }
+    }
+
+    /// Cluster → its revision, for clusters that lack room for the one that is decided or wait for their turn.
+    fn older(&self, solution: &Solution) -> BTreeMap<Uid, (&'a str, &'a Revision)> {
+        // A cluster that runs nothing has no revision to keep.
+        let keeps = |row: &&Row| solution.kept.contains_key(&row.cluster) && solution.shares.contains_key(&row.cluster);
+        let kept = self.previous.rows.iter().filter(keeps).map(|row| (&row.cluster, &row.revision));
+        let mut known = BTreeMap::new();
+        let mut find = |name: &String| {
+            let look_up = || self.previous.revisions().find(|known| known == name).zip((self.revisions)(name));
+            *known.entry(name.clone()).or_insert_with(look_up)
+        };
+        kept.chain(&solution.pending).filter_map(|(cluster, name)| Some((cluster.clone(), find(name)?))).collect()
     }
 
     /// The reason for a removal from a cluster, and its author. `moved` is the object's component, if that is still in the
@@ -124,13 +137,11 @@ impl<'a> Change<'a> {
 /// keep their generation, so no agent gets an update.
 pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
     let decision = change.previous.decision + 1;
-    let Solution { mut shares, refusals, unplaced, missing, unselected, holds, kept, stand_ins, failover, .. } =
-        solution;
+    let older = change.older(&solution);
+    let Solution { mut shares, refusals, unplaced, missing, unselected, holds, stand_ins, failover, .. } = solution;
     let (nothing, none) = (BTreeMap::new(), BTreeMap::new());
     let allowed = still_there(change.allowed, &shares);
-    // A cluster that runs nothing has no revision to keep.
-    let kept: BTreeSet<Uid> = kept.into_keys().filter(|cluster| shares.contains_key(cluster)).collect();
-    let here = |old: &'a Row| change.in_cluster(old, &kept);
+    let here = |old: &'a Row| change.in_cluster(&old.cluster, &older);
     let mut staying = staying::staying(change, &shares, &here);
     let present = change.previous.rows.iter().filter(|old| !change.dropped.contains(&old.cluster));
     let order = |old: &'a Row| {
@@ -149,8 +160,12 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
         others: change.others,
     };
     let Memory { rows: mut runs, past } = runs::carried(change.previous, change.reports, change.revision.1, next);
-    for old in change.previous.rows.iter().filter(|old| kept.contains(&old.cluster)) {
-        runs.insert(old.cluster.clone(), runs::known(old, change.reports.get(&old.cluster).map(Arc::as_ref)));
+    for (name, revision) in older.values().copied().collect::<BTreeMap<_, _>>() {
+        let mut own =
+            runs::carried(change.previous, change.reports, revision, runs::Next { revision: name, ..next }).rows;
+        for (cluster, _) in older.iter().filter(|(_, (known, _))| *known == name) {
+            runs.insert(cluster.clone(), own.remove(cluster).unwrap_or_default());
+        }
     }
     let is_fenced =
         |components: &BTreeMap<String, Share>| failover.fences.keys().any(|name| components.contains_key(name));
@@ -175,7 +190,7 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
     for (cluster, components) in shares {
         let runs = runs.remove(&cluster).unwrap_or_default();
         let part = Part { fenced: is_fenced(&components), components, runs, ..Part::default() };
-        rows.extend(next_row(change, None, &cluster, part, decision));
+        rows.extend(next_row(&change.in_cluster(&cluster, &older), None, &cluster, part, decision));
     }
     rows.sort_by(|one, other| (&one.cluster_name, &one.cluster).cmp(&(&other.cluster_name, &other.cluster)));
     Placement {
@@ -191,6 +206,7 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
         holds,
         stand_ins,
         failover,
+        rollout: RolloutState::default(),
         rebalanced: change.previous.rebalanced.clone(),
         claims: Vec::new(),
         preempted: BTreeMap::new(),
@@ -252,6 +268,7 @@ fn next_row(change: &Change<'_>, old: Option<&Row>, cluster: &Uid, part: Part, d
         trace: change.trace(cluster).to_owned(),
         runs,
         fenced,
+        turn: None,
     };
     match old {
         Some(old) if same_content(old, &row) => {

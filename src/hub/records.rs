@@ -16,6 +16,7 @@ use crate::{
         Digest, ObjectName, Placement, Uid,
         failover::FailoverState,
         placement::{AllowedRemovals, Claim, Hold, ROWS_PER_CHUNK, Refusal, Row, StandIn, Why, by_reason},
+        rollout::RolloutState,
         run::PastRun,
     },
     store::{Change, Entry, Key, Revision, blobs, object},
@@ -91,6 +92,8 @@ struct Head {
     stand_ins: Vec<StandIn>,
     #[serde(default, skip_serializing_if = "FailoverState::is_empty")]
     failover: FailoverState,
+    #[serde(default, skip_serializing_if = "RolloutState::is_empty")]
+    rollout: RolloutState,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     rebalanced: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -159,6 +162,7 @@ pub fn encode(placement: &Placement) -> (Vec<(Key, Bytes)>, (Key, Bytes)) {
         holds: placement.holds.clone(),
         stand_ins: placement.stand_ins.clone(),
         failover: placement.failover.clone(),
+        rollout: placement.rollout.clone(),
         rebalanced: placement.rebalanced.clone(),
         claims: placement.claims.clone(),
         preempted: placement.preempted.clone(),
@@ -255,6 +259,7 @@ impl Placements {
                 holds: head.holds,
                 stand_ins: head.stand_ins,
                 failover: head.failover,
+                rollout: head.rollout,
                 rebalanced: head.rebalanced,
                 claims: head.claims,
                 preempted: head.preempted,

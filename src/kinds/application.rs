@@ -13,6 +13,7 @@ use crate::model::{
     cluster::AWAITING_CONFIRMATION,
     failover::FailoverRequest,
     object::{FieldErrorKind::Invalid, Metadata},
+    rollout::request::{REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION},
     text::cut,
 };
 
@@ -197,6 +198,7 @@ fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) -> Vec<Finding
     let ended = end_confirmation(new);
     sign(new, old, origin);
     sign_requests(new, old, origin, &FailoverRequest::ALL.map(FailoverRequest::annotations));
+    sign_requests(new, old, origin, &[(REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION)]);
     ended.into_iter().collect()
 }
 

@@ -4,22 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Policy, Timestamp, Uid, time::parse_duration};
+use super::{Policy, Timestamp, Uid, rollout::FleetRollout, time::parse_duration};
 
 /// The name of the only FleetPolicy.
 pub const FLEET_POLICY_NAME: &str = "default";
 
 /// `hub.hanse.dev/v1alpha1 FleetPolicy`: defaults for all Applications.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default)]
 pub struct FleetPolicy {
     pub spec: FleetPolicySpec,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default)]
 pub struct FleetPolicySpec {
     pub failover: FailoverPolicy,
+    pub rollout: FleetRollout,
 }
 
 /// Whether and when replicas of a lost cluster run elsewhere: the properties of the policy `failover`, and `spec.failover` of

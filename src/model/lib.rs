@@ -29,6 +29,7 @@ pub mod protocol;
 pub mod quantity;
 pub mod report;
 pub mod revision;
+pub mod rollout;
 pub mod run;
 pub mod selector;
 pub mod sketch;

@@ -9,6 +9,7 @@ use super::{
     Demand, Timestamp,
     failover::FailoverState,
     object::{ObjectName, Uid},
+    rollout::{RolloutState, Turn},
     run::{PastRun, Run},
     work::Removal,
 };
@@ -45,6 +46,8 @@ pub struct Placement {
     pub stand_ins: Vec<StandIn>,
     #[serde(default, skip_serializing_if = "FailoverState::is_empty")]
     pub failover: FailoverState,
+    #[serde(default, skip_serializing_if = "RolloutState::is_empty")]
+    pub rollout: RolloutState,
     /// The request to rebalance ([`crate::kinds::application::REBALANCE_ANNOTATION`]) that was carried out last.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rebalanced: String,
@@ -80,6 +83,21 @@ impl Row {
 }
 
 impl Placement {
+    /// Name of the revision whose replicas and policies it was decided with.
+    pub fn spec(&self) -> &str {
+        self.rollout.spec.as_ref().unwrap_or(&self.revision)
+    }
+
+    /// Name of the revision that a new cluster gets.
+    pub fn stable(&self) -> &str {
+        self.rollout.under_way().map_or(&self.revision, |rollout| &rollout.from)
+    }
+
+    /// Names of the revisions that its works or later decisions need.
+    pub fn revisions(&self) -> impl Iterator<Item = &str> {
+        self.rows.iter().flat_map(Row::revisions).chain(self.rollout.revisions()).chain([self.revision.as_str()])
+    }
+
     /// Clusters that run an older revision than the one that was decided last.
     pub fn outdated(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|row| !row.components.is_empty() && row.revision != self.revision)
@@ -229,6 +247,9 @@ pub struct Row {
     /// A fenced component runs here, or is being removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
+    /// Its part in the last rollout. Not part of the work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<Turn>,
 }
 
 /// What one component gets in one cluster.

@@ -191,6 +191,35 @@ pub struct ComponentReport {
     /// Of what it sums up, each object that runs pods, where it has more objects than one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub workloads: Vec<WorkloadReport>,
+    /// Restarts of containers in the pods of the present templates.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub restarts: u32,
+    /// What keeps the present manifests from running; of several, the first in the order of [`Fault`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// Why a workload does not run. Pods of earlier templates do not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Fault {
+    /// A container ends again and again.
+    CrashLoop,
+    /// The registry answers that the image does not exist or may not be pulled, or the name is invalid.
+    BadImage,
+    /// The member refuses the pods, or cannot create their containers.
+    BadPod,
+    /// Pods wait for a node, or for a quota.
+    NoNode,
+    /// The registry does not answer, or answers with an error of its own.
+    Registry,
+    /// The object reports its own failure, as a Job does.
+    Failed,
+    /// The progress deadline of a Deployment has passed.
+    Deadline,
 }
 
 /// The pods of one object.

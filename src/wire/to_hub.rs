@@ -317,6 +317,8 @@ impl TryFrom<proto::ComponentReport> for ComponentReport {
             replicas: component.replicas.map(Into::into),
             held: told_resources(component.held),
             scaled: component.scaled,
+            restarts: 0,
+            fault: None,
             workloads: list("workloads", limits::MANIFESTS_MAX, component.workloads, workload)?,
         })
     }

@@ -174,6 +174,8 @@ fn component(name: &str, standings: &[&Standing<'_>]) -> ComponentReport {
         held,
         workloads,
         scaled: standings.iter().any(|standing| standing.pods.scaled),
+        restarts: 0,
+        fault: None,
     }
 }
 

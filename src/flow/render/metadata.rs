@@ -21,7 +21,8 @@ use crate::{
 pub const APPLICATION_LABEL: &str = "app.oam.dev/name";
 const NAMESPACE: &str = "app.oam.dev/namespace";
 const COMPONENT: &str = "app.oam.dev/component";
-const REVISION: &str = "app.oam.dev/appRevision";
+/// On every object: the name of its revision.
+pub const REVISION_LABEL: &str = "app.oam.dev/appRevision";
 const RESOURCE_TYPE: &str = "app.oam.dev/resourceType";
 /// Comma-separated keys of the Application's labels that its objects do not get.
 const LABEL_FILTER: &str = "filter.oam.dev/label-keys";
@@ -113,7 +114,7 @@ pub fn complete(context: &Context<'_>, draft: Draft) -> Value {
             (_, component) => {
                 // The hash is taken before anything that is the same for all objects of the Application is added.
                 if let Some(Value::Object(labels)) = metadata.get_mut("labels") {
-                    labels.remove(REVISION);
+                    labels.remove(REVISION_LABEL);
                 }
                 let hash = names::hash(&object);
                 object["metadata"]["name"] = format!("{component}-auxiliaryworkload-{hash}").into();
@@ -134,7 +135,7 @@ pub fn complete(context: &Context<'_>, draft: Draft) -> Value {
 /// Labels for the component of an object, and its role in the component.
 fn identifying_labels(context: &Context<'_>, key: &str) -> Texts {
     let mut labels = pod_labels(context);
-    labels.insert(REVISION.into(), revision_label(context.revision).into());
+    labels.insert(REVISION_LABEL.into(), revision_label(context.revision).into());
     if key.is_empty() {
         // A type may have a version (`webservice@v1`), and "@" is not allowed in a label value.
         labels.insert("workload.oam.dev/type".into(), context.component.type_.replace('@', "-").into());
@@ -162,7 +163,7 @@ fn common_labels(context: &Context<'_>) -> Texts {
     let mut labels = context.copied.labels.clone();
     labels.extend(pod_labels(context));
     labels.insert(NAMESPACE.into(), namespace(context).into());
-    labels.insert(REVISION.into(), revision_label(context.revision).into());
+    labels.insert(REVISION_LABEL.into(), revision_label(context.revision).into());
     labels.retain(|key, _| !context.copied.without_labels.contains(key));
     labels
 }

@@ -18,7 +18,7 @@ use crate::model::{
 
 pub(super) use self::demand::{has_replicas, pod_spec_mut};
 pub use self::{
-    metadata::APPLICATION_LABEL,
+    metadata::{APPLICATION_LABEL, REVISION_LABEL},
     references::{claims_of, needs, pods_name},
 };
 

@@ -104,8 +104,13 @@ impl<'a> Solver<'a> {
             parts.insert(id, self.part(id, had, component, eligibility, capacities[id as usize]));
         }
         // The columns do not count companion pods, which every cluster runs besides the replicas.
-        let open = self.eligible(eligibility).filter(|_| !component.companions.is_empty());
-        let kept = self.upgrade.kept().map(|(id, _)| id);
+        // Nor do they know the demands of other revisions.
+        let is_alike = |known: &RenderedComponent| known.demand == component.demand && known.companions.is_empty();
+        let has_column = is_alike(component) && self.for_newcomers(component).is_some_and(is_alike);
+        let open = self.eligible(eligibility).filter(|_| !has_column);
+        let waiting =
+            self.problem.turns.iter().flat_map(|turns| turns.keeps.keys()).filter_map(|uid| self.fleet.id(uid));
+        let kept = self.upgrade.kept().map(|(id, _)| id).chain(waiting);
         for id in self.taken_from().chain(eligibility.overridden()).chain(open).chain(kept) {
             let part = || self.part(id, 0, component, eligibility, capacities[id as usize]);
             parts.entry(id).or_insert_with(part);

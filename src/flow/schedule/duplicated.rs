@@ -275,7 +275,8 @@ impl<'a> Solver<'a> {
     fn bundle(&mut self, group: &Group<'a>) -> Bundle<'a> {
         let parts = |component: &&'a RenderedComponent| {
             let component: &'a RenderedComponent = component;
-            component.pods(full(component)).map(|(demand, wanted)| (component.name.as_str(), demand, wanted))
+            let asked = self.for_newcomers(component).unwrap_or(component);
+            asked.pods(full(component)).map(|(demand, wanted)| (component.name.as_str(), demand, wanted))
         };
         let parts: Vec<_> = group.components.iter().flat_map(parts).collect();
         let capacities = parts.iter().map(|(_, demand, _)| self.fleet.capacities(demand)).collect();

@@ -31,7 +31,8 @@ use self::{
 };
 pub use self::{
     lost::Loss,
-    upgrade::{Keeps, decide},
+    turns::Turns,
+    upgrade::{Keeps, decide, short_of_room},
 };
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +66,7 @@ mod solver;
 mod spread;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod unselected;
 mod upgrade;
 
@@ -88,6 +90,9 @@ pub struct Problem {
     pub reports: Arc<BTreeMap<Uid, Arc<Report>>>,
     /// The components that clusters run in revisions other than this one.
     pub running: Running,
+    /// `None` if every cluster may take the revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub turns: Option<Turns>,
     /// The revision of the last decision, if users have changed the Application since.
     pub last: Option<Last>,
     /// Clusters that keep what they run although the policies no longer select them, because the removals wait for the
@@ -145,6 +150,9 @@ impl Problem {
         keeps: bool,
         component: &'p RenderedComponent,
     ) -> &'p RenderedComponent {
+        if let Some(components) = self.waits_with(cluster) {
+            return components.iter().find(|known| known.name == component.name).unwrap_or(component);
+        }
         let rows = self.previous.iter().filter(|_| keeps).flat_map(|previous| &previous.rows);
         let row = rows.into_iter().find(|row| row.cluster == *cluster);
         row.and_then(|row| self.running.component(&row.revision, &component.name)).unwrap_or(component)
@@ -156,6 +164,8 @@ impl Problem {
 pub struct Last {
     pub policies: Vec<Policy>,
     pub components: Arc<[RenderedComponent]>,
+    #[serde(default)]
+    pub turns: Option<Turns>,
 }
 
 /// The result, with its reasons not yet in words.
@@ -206,6 +216,8 @@ pub struct Solution {
     pub excluded: BTreeMap<Uid, BTreeSet<String>>,
     /// Clusters that keep an older revision.
     pub kept: BTreeMap<Uid, Keeps>,
+    /// Cluster → the revision that it runs until its turn; [`crate::transition`] sets it.
+    pub pending: BTreeMap<Uid, String>,
     /// Of `unplaced`, components that run as many replicas as are wanted, but not everywhere of the newest revision.
     pub behind: BTreeSet<String>,
     /// Components whose change waits for the confirmation of a user. While there are any, the shares are those of the
@@ -257,9 +269,9 @@ pub fn solve_with(fleet: &mut Fleet, problem: &Problem, reasons: Reasons) -> Sol
 fn solve_all(fleet: &mut Fleet, problem: &Problem, reasons: Reasons) -> Solution {
     let edit = decide(fleet, problem);
     match problem.last.clone() {
-        Some(Last { policies, components }) if !edit.unconfirmed.is_empty() => {
+        Some(Last { policies, components, turns }) if !edit.unconfirmed.is_empty() => {
             let edit = edit.into_solution(fleet, Reasons::All);
-            let last = Problem { policies, components, last: None, ..problem.clone() };
+            let last = Problem { policies, components, turns, last: None, ..problem.clone() }.with_growing_totals();
             let kept = decide(fleet, &last).into_solution(fleet, Reasons::All);
             let mut solution = hold_back(problem, fleet, edit, kept);
             cut(&mut solution.refusals, reasons.max());
@@ -345,6 +357,7 @@ impl Decision {
             held,
             excluded,
             kept,
+            pending: BTreeMap::new(),
             behind: BTreeSet::new(),
             unconfirmed,
             until,

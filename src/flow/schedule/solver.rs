@@ -104,6 +104,13 @@ impl<'a> Solver<'a> {
     /// A cluster that keeps an older revision does not run components that this revision lacks.
     fn drop_unknown(&mut self) {
         let components = &self.problem.components;
+        if self.problem.turns.is_some() {
+            self.decision.shares.retain(|&id, shares| {
+                let Some(known) = self.problem.waits_with(self.fleet.uid(id)) else { return true };
+                shares.retain(|name, _| known.iter().any(|known| known.name == *name));
+                !shares.is_empty()
+            });
+        }
         for (id, why) in self.upgrade.kept() {
             let Some(shares) = self.decision.shares.get_mut(&id) else { continue };
             let unknown = components.iter().filter(|component| self.upgrade.asked(id, component).is_none());
@@ -246,6 +253,11 @@ impl<'a> Solver<'a> {
                 }
             }
         }
+        let spared = self.problem.turns.iter().filter(|turns| turns.spares_candidates).flat_map(|turns| &turns.takes);
+        for id in spared.filter_map(|uid| self.fleet.id(uid)).filter(|id| *table.of(*id) == Eligibility::Eligible) {
+            let why = Why::Delayed { detail: "its revision is not proven yet".into() };
+            overrides.entry(id).or_insert(Eligibility::NoNewReplicas(why));
+        }
         let lacks = |id: Id| group.components.iter().any(|component| self.asked(id, component).is_none());
         for (id, why) in self.upgrade.kept().filter(|(id, _)| *table.of(*id) == Eligibility::Eligible && lacks(*id)) {
             overrides.insert(id, Eligibility::NoNewReplicas(why.clone()));
@@ -384,7 +396,15 @@ impl<'a> Solver<'a> {
 
     /// A component as a cluster is to run it; `None` where the revision that the cluster keeps does not have it.
     pub fn asked(&self, id: Id, component: &'a RenderedComponent) -> Option<&'a RenderedComponent> {
-        self.upgrade.asked(id, component)
+        match self.problem.waits_with(self.fleet.uid(id)) {
+            Some(components) => components.iter().find(|known| known.name == component.name),
+            None => self.upgrade.asked(id, component),
+        }
+    }
+
+    /// The component as a cluster gets it that runs nothing yet; `None` if the stable revision does not have it.
+    pub fn for_newcomers(&self, component: &'a RenderedComponent) -> Option<&'a RenderedComponent> {
+        self.problem.stable().map_or(Some(component), |stable| stable.iter().find(|known| known.name == component.name))
     }
 
     /// The component in the last decision, if users have changed the Application since.

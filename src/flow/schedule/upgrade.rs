@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{Decision, Eviction, Problem, Solution, explain::misfit, solver};
+use super::{Decision, Eviction, Problem, Solution, Turns, explain::misfit, solver};
 use crate::{
     capacity::Room,
     eligibility::{
@@ -22,7 +22,7 @@ use crate::{
         policies::{Policies, Spread},
     },
     model::{
-        Demand, Report, Timestamp,
+        Demand, Report, Timestamp, Uid,
         placement::{Refusal, Row, Why},
         revision::RenderedComponent,
     },
@@ -88,6 +88,22 @@ struct Edited<'a> {
 
 /// Decides; each cluster takes the revision, makes room for it, or keeps the one it has, in this order of preference.
 pub fn decide(fleet: &mut Fleet, problem: &Problem) -> Decision {
+    let decision = decide_once(fleet, problem);
+    let Some(turns) = problem.turns.as_ref().filter(|turns| turns.stable.is_some() && !problem.lost.is_empty()) else {
+        return decision;
+    };
+    // Stand-ins run an unproven revision only if they fit nowhere else.
+    let turns = Some(Turns { spares_candidates: true, ..turns.clone() });
+    let spared = decide_once(fleet, &Problem { turns, ..problem.clone() });
+    if runs_no_less(&spared, &decision) { spared } else { decision }
+}
+
+/// Clusters that cannot take the revision in place.
+pub fn short_of_room(fleet: &Fleet, problem: &Problem) -> BTreeSet<Uid> {
+    Upgrade::of(fleet, problem).kept.keys().map(|&id| fleet.uid(id).clone()).collect()
+}
+
+fn decide_once(fleet: &mut Fleet, problem: &Problem) -> Decision {
     fleet.settle();
     let upgrade = Upgrade::of(fleet, problem);
     let broken: BTreeSet<Id> = upgrade.able(State::Broken).collect();
@@ -164,6 +180,9 @@ impl<'a> Upgrade<'a> {
         if !upgrade.kept.is_empty() && upgrade.is_whole {
             upgrade.keep_all(problem, &present);
         }
+        let has_turn = |id: &Id| problem.waits_with(fleet.uid(*id)).is_none();
+        upgrade.rooms.retain(|id, _| has_turn(id));
+        upgrade.kept.retain(|id, _| has_turn(id));
         upgrade
     }
 

@@ -22,6 +22,7 @@ use crate::{
         revision::{RenderedComponent, RenderedManifest, Revision},
     },
     observe::lack,
+    schedule::Turns,
 };
 
 /// Cluster → component → share.
@@ -357,13 +358,22 @@ fn shares_volume(old: &RenderedComponent, new: &RenderedComponent) -> bool {
 /// only the component's name changed.
 pub fn resumed(
     previous: Arc<Placement>,
-    newest: &[RenderedComponent],
+    (placed, newest): (&str, &[RenderedComponent]),
+    turns: Option<&Turns>,
     revisions: Revisions<'_, '_>,
 ) -> (Arc<Placement>, Vec<RenderedComponent>) {
     let is_placed = |name: &String| previous.rows.iter().any(|row| row.components.contains_key(name));
-    let fresh: Vec<_> = newest.iter().filter(|component| !is_placed(&component.name)).collect();
+    let nowhere: Vec<_> = newest.iter().filter(|component| !is_placed(&component.name)).collect();
     let (mut rows, mut resumed) = (Vec::new(), BTreeMap::new());
-    for (index, row) in previous.rows.iter().enumerate().filter(|_| !fresh.is_empty()) {
+    for (index, row) in previous.rows.iter().enumerate() {
+        // Clusters take a revision one after the other, so a component may be new here and run elsewhere already.
+        let fresh = match row.revision == placed {
+            true => nowhere.clone(),
+            false => newest.iter().filter(|component| !row.components.contains_key(&component.name)).collect(),
+        };
+        if fresh.is_empty() || turns.is_some_and(|turns| turns.waits_with(&row.cluster).is_some()) {
+            continue;
+        }
         let stayed = row.staying.iter().map(|(name, known)| (name, known.revision.as_str(), known.replicas));
         let ran = row.components.iter().map(|(name, share)| (name, row.revision.as_str(), share.replicas));
         for (name, revision, replicas) in stayed.chain(ran) {

@@ -38,6 +38,7 @@ fn next(fleet: &mut Fleet, problem: &Problem, decide: impl Fn(&mut Fleet, &Probl
     fence::gate(fleet, problem, &fenced, &mut solution);
     solution.stand_ins = decided.map(|decided| stand_ins::next(problem, &decided, &solution)).unwrap_or_default();
     keep_removed(problem, &mut solution);
+    solution.keep_turns(fleet, problem);
     failover::conclude(fleet, problem, &mut solution);
     solution
 }

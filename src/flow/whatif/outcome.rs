@@ -28,11 +28,11 @@ pub struct Outcome {
 
 /// What follows from `first`, the solver's answer to `problem`, if every replica becomes healthy and no other Application
 /// takes the room that becomes free. `None` if that is `first` itself, or if the next step depends on a confirmation, a
-/// rebalance or a lost cluster.
+/// rebalance, a rollout or a lost cluster.
 pub fn outcome(fleet: &mut Fleet, problem: &Problem, first: &Solution) -> Option<Outcome> {
     let previous = problem.previous.as_deref()?;
     let fails_over = !problem.lost.is_empty() || !previous.stand_ins.is_empty();
-    if fails_over || !first.unconfirmed.is_empty() || !problem.rebalance.is_no() {
+    if fails_over || problem.turns.is_some() || !first.unconfirmed.is_empty() || !problem.rebalance.is_no() {
         return None;
     }
     let solution = plan(fleet, problem, |_, _| first.clone());

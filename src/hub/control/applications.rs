@@ -12,7 +12,6 @@ use super::{
     brake::Losses,
     draining::TELL_MS,
     index::StoredApplication,
-    revisions::Snapshot,
     runs::{Neighbours, settle_ended},
     staying::{Crowding, with_inherited},
 };
@@ -20,6 +19,7 @@ use crate::{
     flow::{
         eligibility::Fleet,
         failover::fence,
+        rollout::Course,
         schedule::{Bound, Problem, Reasons, Solution, bind, preempt, solve_with},
         slice::{self, Cause, Change},
         transition,
@@ -60,7 +60,7 @@ const REFUSALS_MAX: usize = 256;
 /// An Application that is decided.
 pub(super) struct Matter<'a> {
     pub stored: &'a StoredApplication,
-    snapshot: &'a Snapshot,
+    course: &'a Course,
     pub problem: Problem,
 }
 
@@ -92,14 +92,14 @@ impl Matter<'_> {
         claims
     }
 
-    /// The revision that is asked for.
+    /// The revision that is placed.
     pub fn revision(&self) -> &Revision {
-        &self.snapshot.revision
+        &self.course.revision
     }
 
     /// Its name.
     pub fn revision_name(&self) -> &str {
-        &self.snapshot.name
+        &self.course.name
     }
 }
 
@@ -215,16 +215,21 @@ impl Controller {
             self.write(now, &stored, None, None);
             return Losses::new();
         };
-        if !decide && snapshot.pieces.is_empty() {
+        let known = self.index.placement(uid);
+        // Whatever changes the status may also move a rollout on.
+        let rolls_out = known.as_ref().is_some_and(|known| known.rollout.active().is_some());
+        if !decide && !rolls_out && snapshot.pieces.is_empty() {
             self.write(now, &stored, Some(snapshot), None);
             return Losses::new();
         }
         self.refresh_rooms(now);
-        let known = self.index.placement(uid);
-        let revision = (snapshot.name.as_str(), &snapshot.revision.components);
-        let mut problem = self.problem(now, &stored.view, revision, known.clone());
+        let courses = self.courses(now, &stored.view, &snapshot, known.as_ref());
+        let course = &courses.newest;
+        let mut problem = self.problem(now, &stored.view, &courses, known.clone());
         let previous = problem.previous.clone();
-        let Some(profiles) = self.consult(now, &stored, (revision.0, revision.1), previous.as_deref()) else {
+        let Some(profiles) =
+            self.consult(now, &stored, (course.spec(), &course.revision.components), previous.as_deref())
+        else {
             return Losses::new();
         };
         let settling = self.settling.holds(now.monotonic_ms, previous.as_deref());
@@ -232,7 +237,7 @@ impl Controller {
         problem.failover.starting = self.starting_pods(now, uid, &problem);
         problem.held.clone_from(&settling);
         problem.rebalance = self.rebalance(&stored, previous.as_deref());
-        let mut matter = Matter { stored: &stored, snapshot: &snapshot, problem };
+        let mut matter = Matter { stored: &stored, course, problem };
         let mut solution = self.solve(now, &matter);
         let awaited = self.awaits_capacity(now, uid, previous.as_deref(), &solution);
         // Objects of another Application are taken over at once: it may delete them in five seconds.
@@ -244,20 +249,21 @@ impl Controller {
             return Losses::new();
         }
         let grows_ms = self.waiting.grows_too_soon(now, uid, previous.as_deref(), &solution);
-        if let Some(until_ms) = grows_ms.filter(|_| snapshot.pieces.is_empty()) {
+        let is_edit = !snapshot.pieces.is_empty()
+            || known.as_ref().is_some_and(|known| known.rollout != courses.decided(&solution).state);
+        if let Some(until_ms) = grows_ms.filter(|_| !is_edit) {
             self.mark(uid, until_ms, true);
             return Losses::new();
         }
         // An edit, and objects that another Application gives up, do not wait in the queue for room.
-        let queues = matter.problem.found.is_empty() && (previous.is_none() || snapshot.pieces.is_empty());
+        let queues = matter.problem.found.is_empty() && (previous.is_none() || !is_edit);
         let others_ms = self.waits_for_others(now, uid, previous.as_deref(), &solution);
         if let Some(until_ms) = others_ms.filter(|_| queues) {
             self.mark(uid, until_ms, true);
             return Losses::new();
         }
-        let decided = self.decided_revision(&snapshot, &matter.problem, &solution);
         let settles = !settling.is_empty();
-        let (mut allowed, losses) = self.removals(now, &matter, (&decided.0, &decided.1), &solution, settles);
+        let (mut allowed, losses) = self.removals(now, &matter, courses.decided(&solution), &solution, settles);
         if !settles {
             for cluster in self.brake.on_decision(uid, &allowed, &losses) {
                 self.clusters_due.entry(cluster).or_insert(now.monotonic_ms + TELL_MS);
@@ -279,17 +285,17 @@ impl Controller {
         self.note_needs(now, &stored, &matter.problem.components, &solution);
         self.waiting.grew(now, uid, previous.as_deref(), &solution);
         self.watch_queue(now, uid, &solution);
-        if let Some(until) = solution.until {
+        let decided = courses.decided(&solution);
+        if let Some(until) = solution.until.into_iter().chain(decided.until).min() {
             let in_ms = until.millis().saturating_sub(now.wall.millis()).max(0) as u64;
             self.mark(uid, now.monotonic_ms + in_ms, true);
         }
-        let decided = self.decided_revision(&snapshot, &matter.problem, &solution);
         let is_new = !snapshot.pieces.is_empty();
         if solution.goes_on() {
             self.mark(uid, now.monotonic_ms, true);
         }
         let (mut claims, crowding) = self.claim(now, &matter, &solution);
-        fence::claim_room(&self.fleet, &matter.problem, &solution, &decided.0, &mut claims);
+        fence::claim_room(&self.fleet, &matter.problem, &solution, &decided.name, &mut claims);
         let notes = Notes {
             rebalanced: self.end_rebalance(now, &stored, previous.as_deref(), matter.problem.rebalance, &solution),
             claims,
@@ -324,7 +330,7 @@ impl Controller {
             None => solve_with(fleet, problem, Reasons::Stored(REFUSALS_MAX)),
         };
         let mut solution = transition::plan(&mut self.fleet, problem, decide);
-        settle_ended(&mut solution, &matter.snapshot.revision.components, &problem.components);
+        settle_ended(&mut solution, &matter.course.revision.components, &problem.components);
         preempt::put_back(&mut self.fleet, rooms);
         if let Some(broken) = &solution.broken {
             self.effects.push(Effect::PlacementFault(format!("{}: {broken}", stored.view.metadata.object_name())));
@@ -339,7 +345,7 @@ impl Controller {
         &self,
         now: Now,
         stored: &StoredApplication,
-        (revision, is_new, is_brief): ((String, Arc<Revision>), bool, bool),
+        (course, is_new, is_brief): (&Course, bool, bool),
         previous: Option<&Placement>,
         (solution, notes, crowding, allowed): (Solution, Notes, &Crowding, &AllowedRemovals),
     ) -> Option<Placement> {
@@ -347,13 +353,15 @@ impl Controller {
         let none = nowhere(stored);
         let old = previous.unwrap_or(&none);
         let Notes { rebalanced, claims, preempted } = notes;
-        let next = self.next_placement(now, stored, old, (&revision.0, &revision.1), (solution, crowding, allowed));
+        let next =
+            self.next_placement(now, stored, old, (&course.name, &course.revision), (solution, crowding, allowed));
         let revisions = |name: &str| self.revision_named(&old.application_uid, name, None);
-        let claims = with_inherited(claims, now.wall, (&revision.0, &revision.1), &revisions, (old, &next));
-        let next = Placement { rebalanced, claims, preempted, ..next };
+        let claims = with_inherited(claims, now.wall, (&course.name, &course.revision), &revisions, (old, &next));
+        let mut next = Placement { rebalanced, claims, preempted, ..next };
+        course.record(&mut next);
         let same = previous.is_some()
             && !is_new
-            && next.rows == old.rows
+            && (&next.rows, &next.revision, &next.rollout) == (&old.rows, &old.revision, &old.rollout)
             && (&next.holds, &next.stand_ins, &next.failover) == (&old.holds, &old.stand_ins, &old.failover)
             && next.rebalanced == old.rebalanced
             && (&next.past_runs, &next.allowed) == (&old.past_runs, &old.allowed)

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{Controller, Effect, Purpose, lanes};
 use crate::{
     hub::records::Record,
-    model::{Digest, Now, Uid, placement::Row},
+    model::{Digest, Now, Uid},
     store::{Key, Operation, Transaction, blobs::Sweeper, compaction::Compactor},
 };
 
@@ -64,7 +64,7 @@ impl Controller {
         over.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Revisions beyond the newest ones that no cluster runs. Those of an Application that is being written wait for
+    /// Revisions beyond the newest ones that no placement needs. Those of an Application that is being written wait for
     /// the next round.
     fn old_revisions(&self) -> Vec<Key> {
         let mut old = Vec::new();
@@ -73,8 +73,7 @@ impl Controller {
                 continue;
             }
             let placement = self.index.placement(application);
-            let rows = placement.as_ref().map(|placement| placement.rows.as_slice()).unwrap_or_default();
-            let run: BTreeSet<&str> = rows.iter().flat_map(Row::revisions).collect();
+            let run: BTreeSet<&str> = placement.iter().flat_map(|placement| placement.revisions()).collect();
             let beyond = snapshots.values().rev().skip(REVISIONS_KEPT);
             old.extend(
                 beyond.filter(|snapshot| !run.contains(snapshot.name.as_str())).map(|snapshot| snapshot.key.clone()),

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use super::sharing::Names;
 use crate::{
     flow::{
         eligibility::{Profile, Profiles, neighbours::affinity_of},
+        rollout::Content,
         runs,
     },
     hub::{
@@ -34,6 +35,7 @@ use crate::{
         placement::{Refusal, Row},
         priority::PriorityClasses,
         revision::Revision as Rendered,
+        rollout::FleetRollout,
         token::JoinToken,
     },
     store::{Entry, Key, Revision, object},
@@ -63,6 +65,8 @@ pub struct Index {
     pub classes: PriorityClasses,
     /// `spec.failover` of the FleetPolicy.
     pub failover_defaults: FailoverPolicy,
+    /// `spec.rollout` of the FleetPolicy.
+    pub rollout_settings: FleetRollout,
     priorities: BTreeMap<Uid, i32>,
     by_priority: BTreeMap<i32, BTreeSet<Uid>>,
     /// Affinity terms, by Application that has some.
@@ -93,6 +97,8 @@ pub struct Snapshot {
     pub name: String,
     pub key: Key,
     pub revision: Arc<Rendered>,
+    /// Computed when the revision is first compared with another one.
+    pub content: OnceLock<Content>,
 }
 
 /// What a feed event changed.
@@ -384,7 +390,8 @@ impl Index {
             self.names.insert(&spec);
             touched.shared.extend(self.names.sharing(&spec).cloned());
             self.snapshot_keys.insert(key.clone(), (application.clone(), number));
-            let snapshot = Snapshot { name: metadata.name, key: key.clone(), revision: Arc::new(spec) };
+            let snapshot =
+                Snapshot { name: metadata.name, key: key.clone(), revision: Arc::new(spec), content: OnceLock::new() };
             self.snapshots.entry(application).or_default().insert(number, snapshot);
         }
         Ok(())
@@ -448,7 +455,9 @@ impl Index {
 
     fn read_fleet_policy(&mut self, entry: Option<&Entry>, touched: &mut Touched) -> Result<(), object::Invalid> {
         let policy: FleetPolicy = entry.map(|entry| object::view(&entry.value)).transpose()?.unwrap_or_default();
-        touched.fleet_policy |= policy.spec.failover != self.failover_defaults;
+        touched.fleet_policy |=
+            policy.spec.failover != self.failover_defaults || policy.spec.rollout != self.rollout_settings;
+        self.rollout_settings = policy.spec.rollout;
         self.failover_defaults = policy.spec.failover;
         Ok(())
     }

@@ -9,11 +9,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde_json::Value;
 
-use super::{Controller, index::StoredApplication};
+use super::{Controller, index::StoredApplication, revisions::Snapshot};
 use crate::{
     flow::{
         eligibility::{Fleet, Profiles},
-        render,
+        rollout::Course,
         schedule::{Bound, PreemptionCandidate, Problem, Rebalance, bind, preempt},
         whatif::{
             account::{self, Account},
@@ -22,7 +22,7 @@ use crate::{
     },
     hub::{desk::Unanswered, keys},
     kinds::APPLICATION,
-    model::{Application, Now, ObjectName, Timestamp, Uid, binding::Binding, revision::RenderedComponent},
+    model::{Application, Now, ObjectName, Timestamp, Uid, binding::Binding},
     wire::{Asked, Question},
 };
 
@@ -81,9 +81,12 @@ impl Controller {
                 }
                 let known = self.named(&application.metadata.object_name());
                 let uid = known.as_ref().map(|stored| stored.view.metadata.uid.clone());
-                let components = rendered(application)?;
+                let snapshot = rendered(application)?;
                 let previous = uid.as_ref().and_then(|uid| self.placement(uid));
-                let mut problem = self.problem(now, application, ("", &components), previous);
+                let mut courses = self.courses(now, application, &snapshot, previous.as_ref());
+                // A plan shows where the replicas are when the rollout has ended.
+                courses.newest = Course::at_once((&snapshot.name, &snapshot.revision), &application.spec.policies);
+                let mut problem = self.problem(now, application, &courses, previous);
                 problem.rebalance = known.map(|stored| self.rebalance_under_way(&stored)).unwrap_or_default();
                 if let Some(uid) = &uid {
                     problem.held = self.held(uid);
@@ -143,13 +146,11 @@ impl Controller {
     pub(super) fn subject(&self, now: Now, stored: &StoredApplication) -> Result<Subject, Unanswered> {
         let uid = &stored.view.metadata.uid;
         let newest = self.index.newest(uid).filter(|newest| newest.revision.spec_digest == stored.spec_digest);
-        let components = match newest {
-            Some(newest) => newest.revision.components.clone(),
-            None => rendered(&stored.view)?,
-        };
-        let name = newest.map_or("", |newest| &newest.name);
+        let snapshot = newest.map_or_else(|| rendered(&stored.view), |newest| Ok(Snapshot::stored(newest)))?;
+        let previous = self.placement(uid);
+        let courses = self.courses(now, &stored.view, &snapshot, previous.as_ref());
         Ok(Subject {
-            problem: self.problem(now, &stored.view, (name, &components), self.placement(uid)),
+            problem: self.problem(now, &stored.view, &courses, previous),
             application: stored.view.clone(),
             priority: self.index.classes.of(&stored.view.spec.policies),
             binding: self.index.bindings.get(uid).cloned(),
@@ -207,7 +208,7 @@ fn refused(why: String) -> Unanswered {
     Unanswered::Refused(why)
 }
 
-fn rendered(application: &Application) -> Result<Arc<[RenderedComponent]>, Unanswered> {
-    let components = render::components(application).map(Arc::from);
-    components.map_err(|faults| refused(faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))
+fn rendered(application: &Application) -> Result<Snapshot, Unanswered> {
+    Snapshot::preview(application)
+        .map_err(|faults| refused(faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))
 }

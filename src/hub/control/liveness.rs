@@ -106,6 +106,11 @@ impl Liveness {
         self.drill.map(|drill| drill.began).or(self.heard.map(|(_, at)| at))
     }
 
+    /// The last sign of life of the replica that sends reports.
+    pub fn last_session(&self) -> Option<Timestamp> {
+        self.acted.map(|(at, _)| at)
+    }
+
     pub fn state(&self, now_ms: u64, grace_ms: u64) -> State {
         match self.drill {
             Some(drill) if drill.age_ms(now_ms) >= grace_ms => State::Unreachable,

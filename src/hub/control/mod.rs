@@ -35,6 +35,7 @@ use self::{
     refusals::Refusals,
     reservations::Reservations,
     revisions::RenderFaults,
+    rollouts::Rollouts,
     settling::Settling,
     stand_ins::StandIns,
     survival::Checks,
@@ -88,6 +89,7 @@ mod refusals;
 mod removing;
 mod reservations;
 mod revisions;
+mod rollouts;
 mod rooms;
 mod runs;
 mod settling;
@@ -259,6 +261,7 @@ pub struct Controller {
     render_faults: BTreeMap<Uid, RenderFaults>,
     plugins: Plugins,
     rounds: Rounds,
+    rollouts: Rollouts,
     claims: Claims,
     checks: Checks,
     /// When each Application was last written, for pacing.
@@ -309,6 +312,7 @@ impl Controller {
             if !self.halted {
                 self.begin_rounds(now);
                 self.settle_applications(now);
+                self.wake_queued_rollouts(now);
                 self.housekeep(now);
                 self.check_survival(now);
             }
@@ -391,6 +395,7 @@ impl Controller {
         self.waiting = Waiting::default();
         self.plugins.start_over();
         self.rounds = Rounds::default();
+        self.rollouts = Rollouts::default();
         self.claims = Claims::default();
         self.checks = Checks::default();
         self.stand_ins = StandIns::default();

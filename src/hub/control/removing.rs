@@ -11,7 +11,7 @@ use super::{
     index::StoredApplication,
 };
 use crate::{
-    flow::{schedule::Solution, transition::leaves_wholly},
+    flow::{rollout::Course, schedule::Solution, transition::leaves_wholly},
     kinds::{
         application::{AUTHOR_ANNOTATION, TRACE_ANNOTATION},
         cluster::{CONFIRM_ANNOTATION, CONFIRM_AUTHOR_ANNOTATION},
@@ -19,7 +19,6 @@ use crate::{
     model::{
         Cluster, Now, Uid,
         placement::{AllowedRemovals, Row},
-        revision::Revision,
         work::FAILBACK_AUTHOR,
     },
 };
@@ -34,7 +33,7 @@ impl Controller {
         &self,
         now: Now,
         matter: &Matter<'_>,
-        (name, revision): (&str, &Revision),
+        course: &Course,
         solution: &Solution,
         settles: bool,
     ) -> (AllowedRemovals, Losses) {
@@ -42,9 +41,9 @@ impl Controller {
         let (problem, metadata) = (&matter.problem, &matter.stored.view.metadata);
         let Some(previous) = problem.previous.as_deref() else { return (allowed, losses) };
         let editor = cause(metadata, AUTHOR_ANNOTATION, TRACE_ANNOTATION).author;
-        let editor = Some(editor).filter(|_| previous.revision != name);
+        let editor = Some(editor).filter(|_| previous.spec() != course.spec());
         let has_other_policies = problem.last.as_ref().is_none_or(|last| last.policies != problem.policies);
-        let is_known = |name: &String| revision.components.iter().any(|known| known.name == *name);
+        let is_known = |name: &String| course.revision.components.iter().any(|known| known.name == *name);
         let ending = problem.ending();
         let is_emptied =
             |cluster: &Uid| !self.is_present(cluster) || self.eviction(now, matter.stored, cluster).is_some();

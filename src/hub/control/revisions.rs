@@ -5,12 +5,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{Controller, index::StoredApplication};
+use super::{
+    Controller,
+    index::{self, StoredApplication},
+};
 use crate::{
     flow::render::{described, render},
     hub::{events::uid_of, keys},
     kinds::{APPLICATION, APPLICATION_REVISION},
-    model::{Digest, FieldError, Now, object::FieldErrorKind, revision::Revision},
+    model::{Application, Digest, FieldError, Now, object::FieldErrorKind, revision::Revision},
     store::{Key, Operation, TRANSACTION_BYTES_MAX, blobs, object},
 };
 
@@ -29,6 +32,44 @@ pub struct Snapshot {
     pub name: String,
     pub revision: Arc<Revision>,
     pub pieces: Vec<Operation>,
+    /// Its manifests, if it is new.
+    pub blobs: BTreeMap<Digest, Bytes>,
+}
+
+impl Snapshot {
+    pub fn stored(known: &index::Snapshot) -> Self {
+        Self { name: known.name.clone(), revision: known.revision.clone(), pieces: Vec::new(), blobs: BTreeMap::new() }
+    }
+
+    /// A revision without a name, for what-if questions. Fails as [`render`] does.
+    pub fn preview(application: &Application) -> Result<Self, Vec<FieldError>> {
+        Self::render(application, (String::new(), 0), Digest::of(&[]), &Value::Null)
+    }
+
+    fn render(
+        application: &Application,
+        (name, number): (String, u64),
+        spec_digest: Digest,
+        carried: &Value,
+    ) -> Result<Self, Vec<FieldError>> {
+        let rendered = render(application, &name)?;
+        let mut blobs: BTreeMap<Digest, Bytes> = BTreeMap::new();
+        let mut address = |value: &Value| {
+            let bytes = Bytes::from(value.to_string());
+            let digest = Digest::of(&bytes);
+            blobs.insert(digest, bytes);
+            digest
+        };
+        let revision = Revision {
+            application: application.metadata.object_name(),
+            application_uid: application.metadata.uid.clone(),
+            number,
+            spec_digest,
+            application_blob: address(carried),
+            components: rendered.components.into_iter().map(|component| described(component, &mut address)).collect(),
+        };
+        Ok(Self { name, revision: Arc::new(revision), pieces: Vec::new(), blobs })
+    }
 }
 
 impl Controller {
@@ -37,9 +78,8 @@ impl Controller {
         let uid = &stored.view.metadata.uid;
         let newest = self.index.newest(uid);
         if let Some(newest) = newest.filter(|newest| newest.revision.spec_digest == stored.spec_digest) {
-            let (name, revision) = (newest.name.clone(), newest.revision.clone());
             self.render_faults.remove(uid);
-            return Some(Snapshot { name, revision, pieces: Vec::new() });
+            return Some(Snapshot::stored(newest));
         }
         if self.render_faults.get(uid).is_some_and(|known| known.spec == stored.spec_digest) {
             return None;
@@ -68,28 +108,10 @@ impl Controller {
 }
 
 fn make_snapshot(now: Now, stored: &StoredApplication, number: u64, key: Key) -> Result<Snapshot, Vec<FieldError>> {
-    let application = &stored.view;
-    let metadata = &application.metadata;
-    let name = format!("{}-v{number}", metadata.name);
-    let rendered = render(application, &name)?;
-    let mut contents: BTreeMap<Digest, Bytes> = BTreeMap::new();
-    let mut address = |value: &Value| {
-        let bytes = Bytes::from(value.to_string());
-        let digest = Digest::of(&bytes);
-        contents.insert(digest, bytes);
-        digest
-    };
-    let components = rendered.components.into_iter().map(|component| described(component, &mut address)).collect();
-    let application_blob = address(&carried(stored));
-    let revision = Revision {
-        application: metadata.object_name(),
-        application_uid: metadata.uid.clone(),
-        number,
-        spec_digest: stored.spec_digest,
-        application_blob,
-        components,
-    };
-    let object = object::encode(&revision_object(now, stored, &name, &revision));
+    let name = format!("{}-v{number}", stored.view.metadata.name);
+    let snapshot = Snapshot::render(&stored.view, (name, number), stored.spec_digest, &carried(stored))?;
+    let revision = &snapshot.revision;
+    let object = object::encode(&revision_object(now, stored, &snapshot.name, revision));
     if object.len() > REVISION_BYTES_MAX {
         let count: usize = revision.components.iter().map(|component| component.manifests.len()).sum();
         let detail =
@@ -97,13 +119,13 @@ fn make_snapshot(now: Now, stored: &StoredApplication, number: u64, key: Key) ->
         return Err(vec![FieldError::new("spec.components", FieldErrorKind::TooMany, detail)]);
     }
     let mut pieces: Vec<Operation> = Vec::new();
-    for (digest, bytes) in &contents {
+    for (digest, bytes) in &snapshot.blobs {
         let transactions = blobs::transactions(digest, bytes)
             .map_err(|error| vec![FieldError::new("spec", FieldErrorKind::TooLong, error.to_string())])?;
         pieces.extend(transactions.into_iter().flat_map(|transaction| transaction.operations));
     }
     pieces.push(Operation::Put(key, object));
-    Ok(Snapshot { name, revision: Arc::new(revision), pieces })
+    Ok(Snapshot { pieces, ..snapshot })
 }
 
 /// The Application as it is part of every work: enough to create it again in an empty hub.

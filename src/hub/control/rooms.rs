@@ -56,6 +56,7 @@ impl Controller {
     /// the outcome of a write is unknown, all that either may need is held.
     pub(super) fn reserve(&mut self, application: &Uid) {
         self.note_stand_ins(application);
+        self.note_rollout(application);
         let written = self.lanes.get(application).and_then(|lane| lane.placement.clone());
         let stored = self.index.placement(application);
         self.reservations.settle(application, stored.as_deref());

@@ -131,13 +131,14 @@ pub fn settle_ended(solution: &mut Solution, components: &[RenderedComponent], a
     unplaced.retain(|name, _| !(has_ended(name) && shares.values().any(|shares| shares.contains_key(name))));
 }
 
-/// Whether two placements differ only in what is known of runs.
-pub fn differ_in_runs(one: &Placement, other: &Placement) -> bool {
-    let rows = |placement: &Placement| placement.rows.iter().any(|row| !row.runs.is_empty());
+/// Whether two placements differ only in what is known of runs, and in the progress of a rollout.
+pub fn differ_in_progress(one: &Placement, other: &Placement) -> bool {
+    let rows = |placement: &Placement| placement.rows.iter().any(|row| !row.runs.is_empty() || row.turn.is_some());
     let without = |placement: &Placement| Placement {
         decision: 0,
-        rows: placement.rows.iter().map(|row| Row { runs: Vec::new(), ..row.clone() }).collect(),
+        rows: placement.rows.iter().map(|row| Row { runs: Vec::new(), turn: None, ..row.clone() }).collect(),
         past_runs: Vec::new(),
+        rollout: Default::default(),
         ..placement.clone()
     };
     (rows(one) || rows(other)) && without(one) == without(other)

@@ -88,6 +88,21 @@ impl Controller {
         runs_here.reduce(|one, other| one || other) == Some(false)
     }
 
+    /// Whether another Application of the namespace asks for the object, or has it in its stable revision, or had it in the
+    /// revision before and has yet to remove it.
+    pub(super) fn is_shared(&self, application: &Application, object: &ObjectRef) -> bool {
+        let lists = |revision: &Revision| revision.components.iter().any(|component| component.lists(object));
+        let has = |other: &Uid, placement: &Placement| {
+            let mut removals = placement.rows.iter().flat_map(|row| row.removals.iter().chain(&row.withheld));
+            self.index.snapshot(other, placement.stable()).is_some_and(|stable| lists(&stable.revision))
+                || removals.any(|removal| removal.object.is_same(object))
+        };
+        self.index.names.naming(object).into_iter().filter(|other| self.is_beside(other, application)).any(|other| {
+            self.index.newest(other).is_some_and(|newest| lists(&newest.revision))
+                || self.placement(other).is_some_and(|placement| has(other, &placement))
+        })
+    }
+
     /// Whether an Application runs the component of this object in the cluster; `None` if it does not list the object.
     fn runs_in(&self, application: &Uid, cluster: &Uid, object: &ObjectRef) -> Option<bool> {
         if self.index.applications.get(application)?.view.metadata.deletion_timestamp.is_some() {

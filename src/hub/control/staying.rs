@@ -9,6 +9,7 @@ use std::{
 use super::{Controller, applications::Matter, index::StoredApplication, revisions::Snapshot};
 use crate::{
     flow::{
+        rollout::Course,
         rollup,
         schedule::{PreemptionCandidate, Solution},
         slice::{
@@ -109,9 +110,11 @@ impl Controller {
         &self,
         uid: &Uid,
         previous: Arc<Placement>,
-        components: &[RenderedComponent],
+        course: &Course,
     ) -> (Arc<Placement>, Vec<RenderedComponent>) {
-        staying::resumed(previous, components, &|name| self.revision_named(uid, name, None))
+        staying::resumed(previous, (&course.name, &course.revision.components), course.turns.as_ref(), &|name| {
+            self.revision_named(uid, name, None)
+        })
     }
 
     /// Old components that may block a new one of the same Application that is placed nowhere.

@@ -11,10 +11,10 @@ use super::{
     index::StoredApplication,
     lanes::{Plan, unchanged},
     revisions::Snapshot,
-    runs::differ_in_runs,
+    runs::differ_in_progress,
 };
 use crate::{
-    flow::rollup,
+    flow::{rollout, rollup},
     hub::{
         events::{About, Note},
         limits::STORED_OBJECT_BYTES_MAX,
@@ -45,10 +45,15 @@ impl Controller {
         if value == stored.entry.value && next.is_none() && !fresh {
             return;
         }
-        let moved = next.as_ref().filter(|next| !known.as_deref().is_some_and(|known| differ_in_runs(known, next)));
+        let moved = next.as_ref().filter(|next| !known.as_deref().is_some_and(|known| differ_in_progress(known, next)));
         self.tell_of_change(now, stored, snapshot.as_ref().filter(|_| fresh), moved, &before, &status);
         if let Some((known, next)) = known.as_deref().zip(moved) {
             self.tell_of_staying(now, stored, snapshot.as_ref(), (known, next));
+        }
+        for notice in
+            known.as_deref().zip(next.as_ref()).into_iter().flat_map(|(known, next)| rollout::events(known, next))
+        {
+            self.tell(now, stored, notice.is_warning, notice.reason, notice.message);
         }
         let mut plan = self.application_plan(stored, value);
         if let Some(snapshot) = snapshot.filter(|_| fresh) {

@@ -141,6 +141,7 @@ impl Case {
             reports: Arc::new(self.reports.clone()),
             running: self.running.clone(),
             last: last.map(|(policies, components)| Last {
+                turns: None,
                 policies: policies.clone(),
                 components: components.clone().into(),
             }),

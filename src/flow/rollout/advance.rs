@@ -1,0 +1,429 @@
+//! One step of a rollout: look at every cluster, check the budgets and gates, and give the next clusters their turn.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    Approval, Facts, MetricOutcome,
+    content::Difference,
+    health::{self, Times, after},
+    load::{BEGINNING_MAX, Slot},
+};
+use crate::{
+    eligibility::Candidate,
+    failover::command,
+    model::{
+        Placement, Report, Timestamp, Uid,
+        cluster::REGION_LABEL,
+        placement::Row,
+        rollout::{Amount, Phase, Rollout, RolloutPolicy, Turn, TurnState, WavePolicy},
+        text::counted,
+    },
+    rollup::first_of,
+};
+
+mod observe;
+
+/// The default times, in multiples of the grace of 10 s.
+const SOAK_GRACES: u64 = 6;
+const FAIL_AFTER_GRACES: u64 = 6;
+const DEADLINE_GRACES: u64 = 60;
+/// Between two looks at something that sends no report, such as a beat.
+const POLL_MS: i64 = 500;
+
+/// A cluster that takes part in the rollout.
+pub struct Member<'a> {
+    pub row: &'a Row,
+    pub cluster: &'a Candidate,
+    pub turn: Turn,
+    report: Option<&'a Report>,
+    has_candidate: bool,
+}
+
+pub enum Outcome {
+    /// With what it waits for.
+    GoesOn(Phase, String),
+    /// A budget or a gate is breached.
+    Failed(String),
+}
+
+/// `Err` ends the step with this outcome.
+type Check = Result<(), Outcome>;
+
+pub struct Run<'a> {
+    facts: &'a Facts<'a>,
+    previous: &'a Arc<Placement>,
+    policy: &'a RolloutPolicy,
+    number: u64,
+    rollout: &'a mut Rollout,
+    difference: Difference<'a>,
+    /// In the order in which they get the candidate.
+    members: Vec<Member<'a>>,
+    until: Option<Timestamp>,
+}
+
+fn waits(phase: Phase, message: String) -> Check {
+    Err(Outcome::GoesOn(phase, message))
+}
+
+impl<'a> Run<'a> {
+    pub fn advance(&mut self) -> Outcome {
+        self.observe();
+        match self.rollout.phase {
+            Phase::Halted => Outcome::GoesOn(Phase::Halted, self.rollout.message.clone()),
+            Phase::CatchingUp => self.catch_up(),
+            _ => self.run_waves().err().unwrap_or_else(|| self.catch_up()),
+        }
+    }
+
+    /// The turns to store, and when to look again.
+    pub fn finish(self) -> (BTreeMap<Uid, Turn>, Option<Timestamp>) {
+        if self.is_proven() {
+            self.rollout.first = None;
+        }
+        (self.members.into_iter().map(|member| (member.row.cluster.clone(), member.turn)).collect(), self.until)
+    }
+
+    /// `Ok` when the last wave is done.
+    fn run_waves(&mut self) -> Check {
+        self.check_failures()?;
+        self.check_breach()?;
+        if let Some(user) = &self.rollout.paused_by {
+            return waits(Phase::Paused, format!("paused by {user}; to go on: {}", self.command("rollout resume")));
+        }
+        self.check_selection()?;
+        loop {
+            self.check_approval()?;
+            self.run_wave()?;
+            if self.rollout.wave + 1 >= self.rollout.waves.len() {
+                return Ok(());
+            }
+            (self.rollout.wave, self.rollout.since) = (self.rollout.wave + 1, self.facts.stamp());
+        }
+    }
+
+    /// `Ok` when this wave and all earlier ones are done.
+    fn run_wave(&mut self) -> Check {
+        if self.is_skipped(self.rollout.wave) {
+            return self.grant();
+        }
+        self.check_obstacles()?;
+        if !self.is_proven() {
+            self.try_another()?;
+        }
+        let granted = self.grant();
+        if let Some(words) = self.words(|turn| turn.state.is_in_flight() && turn.wave <= self.rollout.wave) {
+            return waits(Phase::Progressing, words);
+        }
+        granted?;
+        self.check_metric()
+    }
+
+    fn check_failures(&self) -> Check {
+        let is_failed = |turn: &Turn| turn.state == TurnState::Failed;
+        let exceeds = |budget: &Amount, wave: Option<usize>| {
+            let is_in = |turn: &Turn| wave.is_none_or(|wave| turn.wave == wave);
+            self.count(|turn| is_in(turn) && is_failed(turn)) > budget.of(self.count(is_in)).unwrap_or(0)
+        };
+        let in_all = self.policy.max_failures.as_ref();
+        let in_wave = |wave| {
+            let own = self.wave_policy(wave).and_then(|wave| wave.max_failures.as_ref());
+            own.or(in_all.is_none().then_some(&Amount::Count(0))).is_some_and(|budget| exceeds(budget, Some(wave)))
+        };
+        // No budget lets a revision go on that has failed and is healthy nowhere.
+        let is_hopeless = !self.is_proven() && self.count(|turn| turn.state.is_in_flight()) == 0;
+        let Some(first) = self.members.iter().find(|member| is_failed(&member.turn)) else { return Ok(()) };
+        if is_hopeless
+            || in_all.is_some_and(|budget| exceeds(budget, None))
+            || (0..self.rollout.waves.len()).any(in_wave)
+        {
+            let what = first.turn.message.split(": ").next().unwrap_or_default();
+            return Err(Outcome::Failed(format!("{what} in {}", self.names(is_failed))));
+        }
+        Ok(())
+    }
+
+    /// A metric has to be beyond its threshold for as long as any other fault.
+    fn check_breach(&mut self) -> Check {
+        let reading = self.policy.metric.as_ref().and_then(|_| (self.facts.reading)(self.number));
+        let reading = reading.filter(|_| !self.is_skipped(self.rollout.wave));
+        let Some((asked, MetricOutcome::Breached(words))) = reading.map(|read| (read.asked, read.outcome)) else {
+            self.rollout.breached = None;
+            return Ok(());
+        };
+        let since = *self.rollout.breached.get_or_insert(self.facts.stamp());
+        match after(since, self.times(0).fail_after) <= asked {
+            true => Err(Outcome::Failed(words)),
+            false => waits(Phase::Progressing, words),
+        }
+    }
+
+    /// The metric has to pass after the last cluster has completed its soak.
+    fn check_metric(&self) -> Check {
+        let healthy = self.members.iter().filter(|member| member.turn.state == TurnState::Healthy);
+        let Some(soaked) = healthy.map(|member| member.turn.since).max().filter(|_| self.policy.metric.is_some())
+        else {
+            return Ok(());
+        };
+        match (self.facts.reading)(self.number).map(|read| (read.outcome, read.asked)) {
+            Some((MetricOutcome::Passed, asked)) if asked >= soaked.plus_seconds(1) => Ok(()),
+            Some((MetricOutcome::Unknown(why), _)) => waits(Phase::Blocked, format!("the metric has no value: {why}")),
+            _ => waits(Phase::Progressing, "waiting for the metric".into()),
+        }
+    }
+
+    /// A misspelt selector of the first wave would send the revision to all clusters at once.
+    fn check_selection(&self) -> Check {
+        let has_begun = self.count(|turn| turn.granted) > 0;
+        // The waves of the fleet are for all Applications, wherever each runs.
+        if has_begun || self.policy.waves == self.facts.settings.defaults.waves {
+            return Ok(());
+        }
+        let clusters = || self.previous.rows.iter().filter_map(|row| self.facts.fleet.get(&row.cluster));
+        let mut waves = self.policy.waves.iter().zip(&self.rollout.waves);
+        match waves.find(|(wave, _)| !clusters().any(|cluster| cluster.is_in(&wave.target))) {
+            Some((_, name)) => waits(
+                Phase::Blocked,
+                format!("wave {name} selects no cluster that runs the Application; correct the policy rollout"),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    fn needs_approval(&self, wave: usize) -> bool {
+        let is_approved = self.rollout.waves.get(wave).is_some_and(|name| self.rollout.approved.contains_key(name));
+        self.wave_policy(wave).is_some_and(|wave| wave.approval) && !is_approved
+    }
+
+    fn check_approval(&mut self) -> Check {
+        let wave = self.rollout.wave;
+        if !self.needs_approval(wave) || self.count(|turn| turn.wave >= wave) == 0 {
+            return Ok(());
+        }
+        let name = self.rollout.waves.get(wave).cloned().unwrap_or_default();
+        match (self.facts.approval)(self.number, wave) {
+            Some(Approval::Approved(user)) => {
+                self.rollout.approved.insert(name, user);
+                Ok(())
+            }
+            Some(Approval::Denied(user)) => Err(Outcome::Failed(format!("wave {name} was denied by {user}"))),
+            None => waits(Phase::AwaitingApproval, format!("waiting for an approval: {}", self.command("approve"))),
+        }
+    }
+
+    /// Reasons for which no further cluster gets the candidate now.
+    fn check_obstacles(&mut self) -> Check {
+        let is_suspect = |turn: &Turn| turn.troubled.is_some() && turn.state != TurnState::Failed;
+        if let Some(words) = self.words(|turn| {
+            is_suspect(turn) && turn.state.is_in_flight() || turn.passed && turn.state == TurnState::Updating
+        }) {
+            return waits(Phase::Progressing, words);
+        }
+        // Another cluster would only meet the same outage, or the same crash.
+        let is_proven = self.is_proven();
+        if let Some(words) = self.words(|turn| !is_proven && (turn.state == TurnState::Blocked || is_suspect(turn))) {
+            return waits(Phase::Blocked, words);
+        }
+        let pauses = self.members.iter().filter_map(|member| Some((self.pauses_until(member)?, member)));
+        if let Some((end, member)) = pauses.max_by_key(|(end, _)| *end).filter(|(end, _)| *end > self.facts.now) {
+            let words = format!("waiting for {} until {end}: {}", member.row.cluster_name, member.turn.message);
+            self.look_again(end);
+            return waits(Phase::Progressing, words);
+        }
+        let is_passed_over = |turn: &Turn| {
+            turn.wave <= self.rollout.wave
+                && !self.is_skipped(turn.wave)
+                && matches!(turn.state, TurnState::Away | TurnState::Unsuitable | TurnState::Blocked)
+        };
+        let all = self.members.len();
+        let budget = self.policy.max_away.as_ref().and_then(|budget| budget.of(all)).unwrap_or(all / 2);
+        match self.words(is_passed_over).filter(|_| self.count(is_passed_over) > budget) {
+            Some(words) => {
+                waits(Phase::Blocked, format!("more clusters than maxAway ({budget}) cannot test it; {words}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Until when the rollout waits for a cluster before it goes on without it: for a while, and for its stand-ins.
+    fn pauses_until(&self, Member { row, turn, .. }: &Member<'_>) -> Option<Timestamp> {
+        let times = self.times(turn.wave);
+        let is_whole = |cluster: &Uid| {
+            let (row, report) =
+                (self.previous.rows.iter().find(|row| row.cluster == *cluster), self.facts.reports.get(cluster));
+            row.zip(report).is_some_and(|(row, report)| {
+                report.generation == row.generation && report.components.iter().all(|line| line.healthy)
+            })
+        };
+        let mut stand_ins = self.previous.stand_ins.iter().filter(|known| known.lost == row.cluster);
+        let pause = match turn.state {
+            _ if self.is_skipped(turn.wave) => return None,
+            TurnState::Away if !turn.granted && turn.since <= self.rollout.started => return None,
+            TurnState::Away if stand_ins.any(|known| !is_whole(&known.cluster)) => times.deadline,
+            TurnState::NoRoom if self.is_proven() => return None,
+            TurnState::Away | TurnState::NoRoom | TurnState::Unsuitable | TurnState::Blocked => times.fail_after,
+            _ => return None,
+        };
+        Some(after(turn.since, pause))
+    }
+
+    /// If no cluster of the waves so far can test the candidate, the next one joins this wave.
+    fn try_another(&mut self) -> Check {
+        let wave = self.rollout.wave;
+        let can_test = |turn: &Turn| turn.state == TurnState::Pending || turn.state.is_in_flight();
+        if self.count(|turn| turn.wave <= wave && can_test(turn)) > 0 {
+            return Ok(());
+        }
+        let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave));
+        let is_next = |turn: &Turn| can_test(turn) && gate.is_none_or(|gate| turn.wave < gate);
+        let next = self.members.iter_mut().map(|member| &mut member.turn).filter(|turn| is_next(turn));
+        if let Some(turn) = next.min_by_key(|turn| turn.wave) {
+            turn.wave = wave;
+            return Ok(());
+        }
+        match self.words(|turn| turn.wave <= wave) {
+            Some(words) => waits(Phase::Blocked, format!("no cluster can test it; {words}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Gives their turn to the clusters that may have it now. `Err` if any has to wait for other rollouts.
+    fn grant(&mut self) -> Check {
+        let wave = self.rollout.wave;
+        let size = self.count(|turn| turn.wave == wave);
+        let limit = self.wave_policy(wave).and_then(|wave| wave.max_concurrent.as_ref());
+        let limit = limit.or(self.policy.max_concurrent.as_ref()).and_then(|limit| limit.of(size));
+        let limit = limit.filter(|_| !self.is_skipped(wave)).map_or(usize::MAX, |limit| limit.max(1));
+        let mut free = limit.saturating_sub(self.count(|turn| turn.state.is_in_flight() && !turn.passed));
+        let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave)).unwrap_or(usize::MAX);
+        let (mut begins, mut outcome) = (self.count(|turn| turn.granted) == 0, Ok(()));
+        for index in 0..self.members.len() {
+            let Member { turn, row, .. } = &self.members[index];
+            let is_urgent = turn.was_broken && turn.wave < gate;
+            if turn.state != TurnState::Pending || !is_urgent && (turn.wave > wave || free == 0) {
+                continue;
+            }
+            if let Some(words) = self.full_slot(&self.members[index], begins).filter(|_| !is_urgent) {
+                outcome = waits(Phase::Queued, words);
+                continue;
+            }
+            if std::mem::take(&mut begins) && !is_urgent {
+                self.rollout.first = Some(row.cluster.clone());
+            }
+            free = free.saturating_sub(1);
+            let Member { turn, report, .. } = &mut self.members[index];
+            (turn.granted, turn.wave, turn.restarts) = (true, turn.wave.min(wave), report.map_or(0, health::restarts));
+            health::enter(turn, self.facts.now, TurnState::Updating, observe::NO_REPORT.into());
+            // No report comes if the candidate finds no room there.
+            self.look_again(self.facts.now.plus_seconds(2));
+        }
+        outcome
+    }
+
+    /// The limit of the fleet that keeps a cluster from being updated now, in words.
+    fn full_slot(&self, member: &Member<'_>, begins: bool) -> Option<String> {
+        if self.rollout.is_emergency || self.rollout.phase == Phase::CatchingUp {
+            return None;
+        }
+        let (settings, cluster) = (self.facts.settings, member.cluster);
+        let full = |slot: Slot, max: Option<u32>| {
+            let is_full = |max: &u32| self.facts.load.is_full(&self.previous.application_uid, &slot, *max as usize);
+            max.filter(is_full).map(|max| format!("waiting for {}", counted(max, "other rollout")))
+        };
+        let in_region = || {
+            let region = cluster.labels.get(REGION_LABEL)?;
+            Some(format!(
+                "{} in the region {region}",
+                full(Slot::Region(region.clone()), settings.max_rollouts_per_region)?
+            ))
+        };
+        let in_cluster = || {
+            let others = full(Slot::Beginning(member.row.cluster.clone()), begins.then_some(BEGINNING_MAX as u32))?;
+            Some(format!("{others} that began in {}", cluster.name))
+        };
+        let in_fleet = full(Slot::Fleet, settings.max_rollouts).map(|others| format!("{others} in the fleet"));
+        in_fleet.or_else(in_region).or_else(in_cluster)
+    }
+
+    /// The candidate is stable. Clusters that return get it at the pace of the last wave, unless it fails in one of them.
+    fn catch_up(&mut self) -> Outcome {
+        let trouble = self.words(|turn| turn.state == TurnState::Failing && !turn.passed);
+        if trouble.is_none() && self.rollout.phase == Phase::CatchingUp {
+            // Limits of the fleet do not apply, so nothing is queued.
+            drop(self.grant());
+        }
+        let failed = self.words(|turn| turn.state == TurnState::Failed);
+        match self.count(|turn| !turn.granted) {
+            0 => {
+                let updated = self.members.iter().filter(|member| member.turn.state != TurnState::NoRoom).count();
+                let failed = failed.map(|words| format!("; failed within the budget in {words}")).unwrap_or_default();
+                Outcome::GoesOn(
+                    Phase::Succeeded,
+                    format!("rolled out to {}{failed}", counted(updated as u64, "cluster")),
+                )
+            }
+            _ => {
+                let left = format!("waiting for {} to catch up", self.names(|turn| !turn.granted));
+                Outcome::GoesOn(Phase::CatchingUp, trouble.map_or(left.clone(), |words| format!("{left}; {words}")))
+            }
+        }
+    }
+
+    /// Whether the candidate has been healthy in a cluster, or a user has vouched for it.
+    fn is_proven(&self) -> bool {
+        self.rollout.skipped.is_some() || self.members.iter().any(|member| member.turn.passed)
+    }
+
+    fn is_skipped(&self, wave: usize) -> bool {
+        self.rollout.skipped.is_some_and(|skipped| wave <= skipped)
+    }
+
+    fn wave_policy(&self, wave: usize) -> Option<&'a WavePolicy> {
+        self.policy.waves.get(wave)
+    }
+
+    fn times(&self, wave: usize) -> Times {
+        let millis = |time: Option<&String>, graces: u64| {
+            time.and_then(|time| RolloutPolicy::millis(time).ok()).unwrap_or(graces * self.facts.grace_ms)
+        };
+        let soak = self.wave_policy(wave).and_then(|wave| wave.soak.as_ref()).or(self.policy.soak.as_ref());
+        Times {
+            // Pods that keep running see a changed ConfigMap up to a minute late.
+            soak: millis(soak, if self.difference.replaces_pods { SOAK_GRACES } else { 2 * SOAK_GRACES }),
+            fail_after: millis(self.policy.fail_after.as_ref(), FAIL_AFTER_GRACES),
+            deadline: millis(self.policy.progress_deadline.as_ref(), DEADLINE_GRACES),
+        }
+    }
+
+    fn look_again(&mut self, at: Timestamp) {
+        let at = if at > self.facts.now { at } else { Timestamp::from_millis(self.facts.now.millis() + POLL_MS) };
+        self.until = Some(self.until.map_or(at, |known| known.min(at)));
+    }
+
+    fn count(&self, is_meant: impl Fn(&Turn) -> bool) -> usize {
+        self.members.iter().filter(|member| is_meant(&member.turn)).count()
+    }
+
+    fn names(&self, is_meant: impl Fn(&Turn) -> bool) -> String {
+        let meant = self.members.iter().filter(|member| is_meant(&member.turn));
+        let mut names: Vec<&str> = meant.map(|member| member.row.cluster_name.as_str()).collect();
+        names.sort_unstable();
+        first_of(&names)
+    }
+
+    /// `us: soaking until … (and 2 more clusters)`; `None` if no cluster is meant.
+    fn words(&self, is_meant: impl Fn(&Turn) -> bool) -> Option<String> {
+        let meant = self.members.iter().filter(|member| is_meant(&member.turn));
+        let Member { row, turn, .. } =
+            meant.min_by_key(|member| (member.turn.state == TurnState::Soaking, &member.row.cluster_name))?;
+        let verb = if turn.state == TurnState::Soaking { "soaking " } else { "" };
+        let more = match self.count(is_meant) as u64 - 1 {
+            0 => String::new(),
+            more => format!(" (and {})", counted(more, "more cluster")),
+        };
+        Some(format!("{}: {verb}{}{more}", row.cluster_name, turn.message))
+    }
+
+    fn command(&self, verb: &str) -> String {
+        command(verb, &self.previous.application)
+    }
+}

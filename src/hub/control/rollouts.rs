@@ -1,0 +1,130 @@
+//! Rollouts: the facts for [`rollout::steer`], and the Applications that wait for other rollouts.
+
+use std::{cell::OnceCell, collections::BTreeSet, sync::Arc};
+
+use serde_json::Value;
+
+use super::{Controller, index::Index, revisions::Snapshot};
+use crate::{
+    flow::{
+        rollout::{self, Content, Course, Facts, Footprint, History, Load},
+        schedule::Solution,
+    },
+    model::{
+        Application, Now, Placement, Policy, Uid, application::ApplicationSpec, revision::Revision, rollout::Phase,
+    },
+};
+
+/// Before queued rollouts look for a slot that became free, for each one that is queued: all of them look.
+const PACE_MS_PER_QUEUED: u64 = 2;
+
+#[derive(Default)]
+pub struct Rollouts {
+    load: Load,
+    queued: BTreeSet<Uid>,
+    /// A slot became free since the queued rollouts were last woken.
+    has_freed: bool,
+}
+
+/// What to place for an Application.
+pub struct Courses {
+    pub newest: Course,
+    /// The course without the last edit, if the placement was decided before it.
+    pub last: Option<Course>,
+}
+
+impl Courses {
+    /// The course of a solution's shares: while an edit waits for a user's confirmation, the one without it.
+    pub fn decided(&self, solution: &Solution) -> &Course {
+        self.last.as_ref().filter(|_| !solution.unconfirmed.is_empty()).unwrap_or(&self.newest)
+    }
+}
+
+/// The stored revisions of an Application, and the newest one, which may not be stored.
+struct Revisions<'a> {
+    index: &'a Index,
+    application: &'a Uid,
+    newest: &'a Snapshot,
+    content: OnceCell<Content>,
+}
+
+impl History for Revisions<'_> {
+    fn revision(&self, name: &str) -> Option<&Arc<Revision>> {
+        let stored = || Some(&self.index.snapshot(self.application, name)?.revision);
+        (name == self.newest.name).then_some(&self.newest.revision).or_else(stored)
+    }
+
+    fn content(&self, name: &str) -> Option<&Content> {
+        let revision = self.revision(name)?;
+        Some(match self.index.snapshot(self.application, name) {
+            Some(stored) => stored.content.get_or_init(|| Content::of(revision, |blob| self.index.blobs.get(blob))),
+            None => self.content.get_or_init(|| Content::of(revision, |blob| self.newest.blobs.get(blob).cloned())),
+        })
+    }
+
+    fn policies(&self, name: &str) -> Option<Vec<Policy>> {
+        let application = self.index.blobs.get(&self.revision(name)?.application_blob)?;
+        let mut application: Value = serde_json::from_slice(&application).ok()?;
+        let ApplicationSpec { policies, .. } = serde_json::from_value(application["spec"].take()).ok()?;
+        Some(policies)
+    }
+}
+
+impl Controller {
+    pub(super) fn courses(
+        &self,
+        now: Now,
+        application: &Application,
+        newest: &Snapshot,
+        previous: Option<&Arc<Placement>>,
+    ) -> Courses {
+        let uid = previous.map_or(&application.metadata.uid, |previous| &previous.application_uid);
+        let history = Revisions { index: &self.index, application: uid, newest, content: OnceCell::new() };
+        let facts = Facts {
+            now: now.wall,
+            grace_ms: self.settings.grace_ms,
+            application,
+            newest: (&newest.name, &newest.revision),
+            policies: &application.spec.policies,
+            history: &history,
+            previous,
+            reports: &self.index.reports_of(uid),
+            fleet: &self.fleet,
+            settings: &self.index.rollout_settings,
+            load: &self.rollouts.load,
+            heard: &|cluster| {
+                self.members.get(cluster).filter(|member| member.sketch.is_some())?.liveness.last_session()
+            },
+            is_shared: &|object| self.is_shared(application, object),
+            approval: &|_, _| None,
+            reading: &|_| None,
+        };
+        let last = || {
+            let name = Some(previous?.spec()).filter(|name| *name != newest.name)?;
+            let (revision, policies) = history.revision(name).zip(history.policies(name))?;
+            Some(rollout::steer(&Facts { newest: (name, revision), policies: &policies, ..facts }))
+        };
+        Courses { newest: rollout::steer(&facts), last: last() }
+    }
+
+    /// Notes what the rollout of an Application occupies, by the placement that is stored or being written.
+    pub(super) fn note_rollout(&mut self, application: &Uid) {
+        let placement = self.placement(application).filter(|_| self.index.applications.contains_key(application));
+        let footprint = placement.as_ref().map(|placement| Footprint::of(placement, &self.fleet));
+        self.rollouts.has_freed |= self.rollouts.load.set(application, footprint.unwrap_or_default());
+        let phase = placement.as_ref().and_then(|placement| Some(placement.rollout.under_way()?.phase));
+        match phase {
+            Some(Phase::Queued) => self.rollouts.queued.insert(application.clone()),
+            _ => self.rollouts.queued.remove(application),
+        };
+    }
+
+    pub(super) fn wake_queued_rollouts(&mut self, now: Now) {
+        if std::mem::take(&mut self.rollouts.has_freed) {
+            let at_ms = now.monotonic_ms + PACE_MS_PER_QUEUED * self.rollouts.queued.len() as u64;
+            for application in self.rollouts.queued.clone() {
+                self.mark(&application, at_ms, true);
+            }
+        }
+    }
+}
