@@ -26,6 +26,7 @@ mod promises;
 mod proportion;
 mod rebalancing;
 mod reserved;
+mod rollout;
 mod rules;
 mod runs;
 mod selection;

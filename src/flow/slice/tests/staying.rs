@@ -137,7 +137,8 @@ fn a_component_that_is_renamed_twice_or_back_loses_nothing() {
     story.hear(US, &[("shop", 2, "")]);
     story.revisions.insert("v3".into(), revision(&["web"]));
     let newest = &story.revisions["v3"].components;
-    let (back, asked) = resumed(Arc::new(story.placement.clone()), newest, &|name| story.revisions.get(name));
+    let (back, asked) =
+        resumed(Arc::new(story.placement.clone()), ("", newest), None, &|name| story.revisions.get(name));
     let eu = back.rows.iter().find(|row| row.cluster.0 == EU).expect("its row");
     assert_eq!(eu.components["web"].replicas, Some(2), "placement begins with where it still runs");
     assert_eq!(asked, *story.revisions["v1"].components);
@@ -240,12 +241,12 @@ fn a_component_with_another_name_for_the_same_workload_is_placed_where_that_runs
     let previous = Arc::new(story.placement.clone());
     let revisions = |name: &str| story.revisions.get(name);
     let shop = component("shop", &web, &cpu(2000));
-    let (next, asked) = resumed(previous.clone(), &[shop], &revisions);
+    let (next, asked) = resumed(previous.clone(), ("", &[shop]), None, &revisions);
     assert_eq!(next.rows[0].components["shop"].replicas, Some(2));
     assert_eq!(asked, [RenderedComponent { name: "shop".into(), ..old.clone() }], "as it runs until now");
     let other = component("shop", &[object("Deployment", "shop")], &cpu(1000));
-    assert_eq!(resumed(previous.clone(), &[other], &revisions), (previous.clone(), vec![]));
-    assert_eq!(resumed(previous.clone(), &[old], &revisions), (previous, vec![]), "nothing changed");
+    assert_eq!(resumed(previous.clone(), ("", &[other]), None, &revisions), (previous.clone(), vec![]));
+    assert_eq!(resumed(previous.clone(), ("", &[old]), None, &revisions), (previous, vec![]), "nothing changed");
 }
 
 /// Nothing is lost while as many replicas are missing elsewhere as the old component had.

@@ -20,7 +20,7 @@ use crate::{
         Now, ObjectRef, Placement, Report, Resources, Sketch, Timestamp, Uid, Work,
         plugin::{Judgements, Question},
         quantity::{CPU, PODS},
-        report::{ComponentReport, Endpoint, Health, ObjectReport, ObjectState, ReplicaCount, WorkloadReport},
+        report::{ComponentReport, Endpoint, Fault, Health, ObjectReport, ObjectState, ReplicaCount, WorkloadReport},
         run::Run,
         sketch::Shape,
         survival::{Preflight, PreflightOutcome, PreflightResult, Survival},
@@ -89,6 +89,13 @@ pub struct Agent {
     pub runs: Vec<Run>,
     /// Objects that are to be removed do not go.
     pub lingers: bool,
+    /// Image → why its pods do not run here.
+    pub faults: BTreeMap<String, Fault>,
+    /// Restarts of containers in each component.
+    pub restarts: u32,
+    pub images: BTreeMap<ObjectRef, String>,
+    /// Every image that it ever applied.
+    pub pulled: BTreeSet<String>,
     pub works: BTreeMap<Uid, Work>,
     pub objects: BTreeMap<ObjectRef, (Uid, u32)>,
     /// What a pod of each asks for, in thousandths of a core.
@@ -467,12 +474,17 @@ impl Agent {
             let replicas = patched.or(object["spec"]["replicas"].as_u64()).unwrap_or(1);
             let uid = Uid(format!("{}-uid", manifest.object.name.name));
             self.objects.insert(manifest.object.clone(), (uid, replicas as u32));
+            if let Some(image) = object.pointer("/spec/template/spec/containers/0/image").and_then(Value::as_str) {
+                self.images.insert(manifest.object.clone(), image.to_owned());
+                self.pulled.insert(image.to_owned());
+            }
             let cpu = object.pointer("/spec/template/spec/containers/0/resources/requests/cpu").and_then(Value::as_str);
             let cpu = cpu.and_then(|cpu| cpu.strip_suffix('m')?.parse().ok());
             self.asks.insert(manifest.object.clone(), cpu.unwrap_or(REQUEST));
         }
         for removal in work.removals.iter().filter(|_| !work.orphans() && !self.lingers) {
             self.objects.remove(&removal.object);
+            self.images.remove(&removal.object);
         }
         self.works.insert(work.application_uid.clone(), work.clone());
     }
@@ -487,9 +499,10 @@ impl Agent {
             message: String::new(),
         };
         let ending = if work.application.name == "low" { self.ending as u32 } else { 0 };
+        let fault = |object: &ObjectRef| self.faults.get(self.images.get(object)?).copied();
         let count = |object: &ObjectRef| {
             let replicas = self.objects.get(object).map_or(0, |(_, replicas)| *replicas);
-            let ready = if self.unready { 0 } else { replicas };
+            let ready = if self.unready || fault(object).is_some() { 0 } else { replicas };
             let bound = replicas + ending;
             ReplicaCount { desired: replicas, ready, updated: replicas, outdated: 0, bound }
         };
@@ -518,6 +531,8 @@ impl Agent {
                     message: if self.unready { self.complaint.clone() } else { String::new() },
                     replicas: Some(replicas),
                     scaled: self.scales,
+                    restarts: self.restarts,
+                    fault: fault(&manifest.object),
                     workloads: if workloads.len() > 1 { workloads } else { Vec::new() },
                     ..ComponentReport::default()
                 });
