@@ -31,13 +31,14 @@ mod objects;
 mod placement;
 mod policies;
 mod profiles;
+mod rollout;
 mod scope;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
     binding::{Asked, admit_binding},
-    clusters::{named_clusters, unknown_cluster},
+    clusters::{empty_wave, named_clusters, selecting_waves, unknown_cluster},
     failover::admit_fleet_policy,
     profiles::admit_profile,
 };
@@ -80,7 +81,7 @@ pub fn warnings(application: &Value) -> Vec<Finding> {
     let application = serde_json::from_value::<Application>(application.clone());
     let told = |application: Application| {
         let written = objects::check_written(&application).warnings;
-        written.into_iter().chain(ignored(&application)).collect()
+        written.into_iter().chain(ignored(&application)).chain(rollout::unused_gates(&application)).collect()
     };
     let found = application.map(told).unwrap_or_default();
     ordered(found).into_iter().map(|warning| Finding::new(format!("{}: {}", warning.path, warning.detail))).collect()

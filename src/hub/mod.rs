@@ -199,9 +199,9 @@ impl Hub {
                 ),
             ]
             .into(),
-            cluster_names: Arc::new({
+            clusters: Arc::new({
                 let agents = agents.clone();
-                move || agents.cluster_names()
+                move || agents.clusters()
             }),
             address: url.trim_start_matches("https://").to_owned(),
             stop: stop.clone(),

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     Backing, Column, ColumnType, Hooks, Kind, NameRule, OWN_PREFIX, Origin, Scope, Status, Verb, age,
-    cluster::sign_requests, metadata, name, oam, schema::Schema, strict::Finding, text_at,
+    cluster::sign_requests, metadata, name, oam, rollout, schema::Schema, strict::Finding, text_at,
 };
 use crate::model::{
     Digest, FieldError, GroupVersionKind,
@@ -286,7 +286,7 @@ fn check(new: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let detail = "must be a number of replicas, such as \"500\": the total that is confirmed";
         FieldError::new(format!("metadata.annotations[{CONFIRM_ANNOTATION}]"), Invalid, detail)
     });
-    oam::check(new, old).into_iter().chain(switches).chain(confirm).collect()
+    oam::check(new, old).into_iter().chain(switches).chain(confirm).chain(rollout::check_request(new, old)).collect()
 }
 
 fn spec() -> Schema {
@@ -311,7 +311,7 @@ fn spec() -> Schema {
     .required(["name", "type"]);
     let policy = Schema::object([
         ("name", Schema::string()),
-        ("type", Schema::string().describe("One of topology, placement.")),
+        ("type", Schema::string().describe("One of topology, placement, failover, rollout.")),
         ("properties", Schema::free_form().describe("Parameters of the type.")),
     ])
     .required(["type"]);
@@ -451,6 +451,7 @@ fn status() -> Schema {
         ),
         ("workflow", Schema::free_form()),
         ("policy", Schema::any()),
+        ("rollout", rollout::status_schema()),
         (
             "survives",
             Schema::object([

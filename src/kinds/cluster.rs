@@ -6,7 +6,7 @@ use super::{
     Backing, Column, ColumnType, Hooks, Kind, NameRule, Origin, Scope, Status, Verb, age,
     application::condition,
     drill::{self, DRILL_ANNOTATION, DRILL_AUTHOR_ANNOTATION},
-    metadata, name,
+    metadata, name, rollout,
     schema::{Format, Schema},
     text_at,
 };
@@ -75,7 +75,7 @@ pub fn cluster() -> Kind {
                 prepare(new, old, origin);
                 vec![]
             },
-            check: drill::check,
+            check: |new, old| drill::check(new, old).into_iter().chain(rollout::check_order(new, old)).collect(),
             ..Hooks::default()
         },
     }

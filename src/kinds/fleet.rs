@@ -3,7 +3,7 @@
 use super::{
     Backing, Hooks, Kind, NameRule, Scope, Status, Verb, age,
     cluster::{GROUP, VERSION, text_column},
-    metadata, name,
+    metadata, name, rollout,
     schema::Schema,
     text_at,
 };
@@ -21,14 +21,23 @@ pub fn fleet_policy() -> Kind {
         verbs: Verb::ALL.into(),
         refusals: vec![],
         status: Status::None,
-        schema: metadata::root([("spec", Schema::object([("failover", failover())]))])
-            .required(["spec"])
-            .describe("Defaults for all Applications. There is one FleetPolicy, named default."),
+        schema: metadata::root([(
+            "spec",
+            Schema::object([("failover", failover()), ("rollout", rollout::fleet_schema())]),
+        )])
+        .required(["spec"])
+        .describe("Defaults for all Applications. There is one FleetPolicy, named default."),
         columns: vec![
             name(),
             text_column("Failover", 0, "Mode of failover.", |fleet| text_at(fleet, "/spec/failover/mode")),
             text_column("After", 0, "Time until a failover.", |fleet| text_at(fleet, "/spec/failover/after")),
             text_column("Survive", 0, "The loss to survive.", |fleet| text_at(fleet, "/spec/failover/survive/any")),
+            text_column("Rollout", 0, "Type of rollouts.", |fleet| {
+                fleet.pointer("/spec/rollout/type").cloned().unwrap_or_else(|| "Progressive".into())
+            }),
+            text_column("Soak", 0, "Time for which each wave has to be healthy.", |fleet| {
+                text_at(fleet, "/spec/rollout/soak")
+            }),
             age(),
         ],
         selectable: vec![],

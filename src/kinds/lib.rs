@@ -21,6 +21,7 @@ pub mod priority;
 pub mod profile;
 mod replica;
 mod reviews;
+mod rollout;
 pub mod schema;
 pub mod strict;
 mod token;

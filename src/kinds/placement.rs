@@ -137,7 +137,7 @@ pub fn drill_review() -> Kind {
     }
 }
 
-fn label_selector() -> Schema {
+pub(super) fn label_selector() -> Schema {
     let requirement = Schema::object([
         ("key", Schema::string()),
         ("operator", Schema::string()),

@@ -88,6 +88,10 @@ impl Schema {
         Self::of(Shape::Integer)
     }
 
+    pub fn number() -> Self {
+        Self::of(Shape::Number)
+    }
+
     pub fn boolean() -> Self {
         Self::of(Shape::Boolean)
     }

@@ -356,6 +356,12 @@ impl Division {
 }
 
 impl ClusterSet {
+    /// Whether a cluster of this name and these labels is in the set.
+    pub fn contains(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
+        (self.clusters.is_empty() || self.clusters.iter().any(|known| known == name))
+            && self.cluster_selector.as_ref().is_none_or(|selector| selector.matches(labels))
+    }
+
     pub fn is_all(&self) -> bool {
         self.clusters.is_empty() && self.cluster_selector.is_none()
     }

@@ -1,20 +1,43 @@
-//! Names of clusters in the policies of an Application. One that no cluster has is no fault, for the cluster may join later;
+//! Names of clusters in the policies of an Application or the fleet. One that no cluster has is no fault, for the cluster may join later;
 //! but a misspelt one would change nothing, and no other message would say so.
 
 use serde_json::Value;
 
 use super::shortened;
-use crate::{kinds::strict::Finding, render::known};
+use crate::{kinds::strict::Finding, model::application::ClusterSet, render::known};
 
-/// Lists of a placement policy whose items name clusters.
-const LISTS: [&str; 3] = ["groups", "limits", "weights"];
+/// Lists of a policy whose items name clusters.
+const LISTS: [&str; 4] = ["groups", "limits", "waves", "weights"];
+
+/// The properties of each policy of an Application or a FleetPolicy, with their path.
+fn policies(object: &Value) -> impl Iterator<Item = (String, &Value)> {
+    let own = object["spec"]["policies"].as_array().into_iter().flatten().enumerate();
+    let own = own.map(|(index, policy)| (format!("spec.policies[{index}].properties"), &policy["properties"]));
+    own.chain(object["spec"].get("rollout").map(|rollout| ("spec.rollout".to_owned(), rollout)))
+}
+
+/// Every wave that selects by labels, with its path.
+pub fn selecting_waves(object: &Value) -> Vec<(String, ClusterSet)> {
+    let mut found = Vec::new();
+    for (path, properties) in policies(object) {
+        for (index, wave) in properties["waves"].as_array().into_iter().flatten().enumerate() {
+            let set = serde_json::from_value::<ClusterSet>(wave.clone()).ok();
+            let set = set.filter(|set| set.cluster_selector.is_some());
+            found.extend(set.map(|set| (format!("{path}.waves[{index}].clusterSelector"), set)));
+        }
+    }
+    found
+}
+
+/// What is said of a wave that selects no cluster of the fleet.
+pub fn empty_wave(path: &str) -> Finding {
+    Finding::new(format!("{path}: the wave selects no cluster; compare with `kubectl get clusters --show-labels`"))
+}
 
 /// Every name of a cluster, with its path.
-pub fn named_clusters(application: &Value) -> Vec<(String, &str)> {
+pub fn named_clusters(object: &Value) -> Vec<(String, &str)> {
     let mut named = Vec::new();
-    let policies = application["spec"]["policies"].as_array().into_iter().flatten();
-    for (index, policy) in policies.enumerate() {
-        let (path, properties) = (format!("spec.policies[{index}].properties"), &policy["properties"]);
+    for (path, properties) in policies(object) {
         let lists = LISTS.iter().flat_map(|list| {
             let items = properties[list].as_array().into_iter().flatten().enumerate();
             items.map(move |(number, item)| (format!(".{list}[{number}]"), item))

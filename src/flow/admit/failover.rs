@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{ordered, shortened};
+use super::{ordered, rollout, shortened};
 use crate::{
     eligibility::policies::Policies,
     failover::owner_of_data,
@@ -26,6 +26,7 @@ pub fn admit_fleet_policy(policy: &Value) -> Vec<FieldError> {
         faults.push(FieldError::new("metadata.name", Invalid, detail));
     }
     Properties::visit(&policy["spec"]["failover"], "spec.failover", &faults, check_values);
+    rollout::check_fleet(&policy["spec"]["rollout"], &faults);
     ordered(faults.into_vec())
 }
 

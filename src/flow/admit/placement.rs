@@ -278,7 +278,7 @@ fn check_limit(limit: &Properties<'_>) {
     }
 }
 
-fn items<'a>(properties: &Properties<'a>, name: &str, most: usize) -> Vec<Properties<'a>> {
+pub fn items<'a>(properties: &Properties<'a>, name: &str, most: usize) -> Vec<Properties<'a>> {
     let items = properties.items(name).unwrap_or_default();
     if items.len() > most {
         properties.fault(name, TooMany, format!("{}; at most {most}", items.len()));
@@ -287,12 +287,12 @@ fn items<'a>(properties: &Properties<'a>, name: &str, most: usize) -> Vec<Proper
     items
 }
 
-fn number(properties: &Properties<'_>, name: &str, least: i64) -> Option<i64> {
+pub fn number(properties: &Properties<'_>, name: &str, least: i64) -> Option<i64> {
     number_up_to(properties, name, least, COUNT_MAX)
 }
 
 /// `None` also if it is out of bounds, which is reported.
-fn number_up_to(properties: &Properties<'_>, name: &str, least: i64, most: i64) -> Option<i64> {
+pub fn number_up_to(properties: &Properties<'_>, name: &str, least: i64, most: i64) -> Option<i64> {
     let number = properties.integer(name)?;
     if (least..=most).contains(&number) {
         return Some(number);

@@ -9,6 +9,7 @@ use crate::{
         Application, FieldError, Policy,
         failover::FailoverPolicy,
         object::FieldErrorKind::{Duplicate, Forbidden, Invalid, NotFound, NotSupported, Required},
+        rollout::RolloutPolicy,
         selector,
     },
     render::{
@@ -17,9 +18,9 @@ use crate::{
     },
 };
 
-use super::{failover, placement, shortened};
+use super::{failover, placement, rollout, shortened};
 
-const KNOWN: [&str; 3] = [FailoverPolicy::TYPE, "placement", "topology"];
+const KNOWN: [&str; 4] = [FailoverPolicy::TYPE, "placement", RolloutPolicy::TYPE, "topology"];
 
 /// Policies of KubeVela that are not supported yet.
 const KUBEVELA: [&str; 11] = [
@@ -62,20 +63,30 @@ pub fn check(application: &Application, found: &mut Vec<FieldError>) {
                 Properties::visit(&policy.properties, &properties, &faults, |properties| {
                     failover::check(application, properties)
                 });
-                // YAML reads `{mode:Never}` as one key without a value, and `kubectl apply` drops such keys.
-                if policy.properties.as_object().is_some_and(|properties| properties.is_empty()) {
-                    let detail = "the policy sets nothing; check that a space follows each colon, as in {mode: Never}";
-                    faults.push(FieldError::new(&properties, Required, detail));
-                }
-                if application.spec.policies[..index].iter().any(|other| other.type_ == FailoverPolicy::TYPE) {
-                    let detail = "an Application has one policy of this type";
-                    faults.push(FieldError::new(format!("{path}.type"), Duplicate, detail));
-                }
+                check_single(application, index, "{mode: Never}", &faults);
+            }
+            RolloutPolicy::TYPE => {
+                rollout::check(application, &policy.properties, &properties, &faults);
+                check_single(application, index, "{soak: 5m}", &faults);
             }
             type_ => faults.push(unknown(type_, &path)),
         }
     }
     found.extend(faults.into_vec());
+}
+
+/// A policy of which an Application has one, and which has to set something.
+fn check_single(application: &Application, index: usize, example: &str, faults: &Faults) {
+    let policies = &application.spec.policies;
+    // YAML reads `{mode:Never}` as one key without a value, and `kubectl apply` drops such keys.
+    if policies[index].properties.as_object().is_some_and(|properties| properties.is_empty()) {
+        let detail = format!("the policy sets nothing; check that a space follows each colon, as in {example}");
+        faults.push(FieldError::new(format!("spec.policies[{index}].properties"), Required, detail));
+    }
+    if policies[..index].iter().any(|other| other.type_ == policies[index].type_) {
+        let detail = "an Application has one policy of this type";
+        faults.push(FieldError::new(format!("spec.policies[{index}].type"), Duplicate, detail));
+    }
 }
 
 fn unknown(type_: &str, path: &str) -> FieldError {

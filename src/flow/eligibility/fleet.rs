@@ -361,8 +361,7 @@ pub fn label_of(by: &str) -> &str {
 impl Candidate {
     /// Whether a policy's set of clusters selects this one.
     pub fn is_in(&self, set: &ClusterSet) -> bool {
-        (set.clusters.is_empty() || set.clusters.contains(&self.name))
-            && set.cluster_selector.as_ref().is_none_or(|selector| selector.matches(&self.labels))
+        set.contains(&self.name, &self.labels)
     }
 
     /// Whether workloads have to leave the cluster for now: it is being drained, or has a `NoExecute` taint.

@@ -174,6 +174,10 @@ impl<'a> Properties<'a> {
         self.typed(name, "an integer", Value::as_i64)
     }
 
+    pub fn float(&self, name: &str) -> Option<f64> {
+        self.typed(name, "a number", Value::as_f64)
+    }
+
     pub fn required_integer(&self, name: &str) -> i64 {
         self.require(name);
         self.integer(name).unwrap_or_default()

@@ -143,9 +143,9 @@ impl Agents {
         Ok(page.entries.into_iter().find(is_it))
     }
 
-    /// Names of all clusters; `None` before they are read.
-    pub fn cluster_names(&self) -> Option<Vec<String>> {
-        self.0.board.lock().roster.names()
+    /// All clusters; `None` before they are read.
+    pub fn clusters(&self) -> Option<Vec<Arc<Member>>> {
+        self.0.board.lock().roster.all()
     }
 
     /// Names of clusters whose `kube-system` namespace has this uid, as far as the roster knows.

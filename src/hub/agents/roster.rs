@@ -21,11 +21,12 @@ use crate::{
 /// removes it to let the next agent in.
 pub const FROZEN: &str = "hanse.dev/identity-frozen";
 
-/// One cluster, as far as its sessions go.
+/// One cluster, as far as its sessions and the warnings of the API go.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
     pub uid: Uid,
     pub name: String,
+    pub labels: BTreeMap<String, String>,
     pub accepted: bool,
     pub frozen: Option<String>,
     /// SHA-256 of the public key of the certificate that was signed last, hex; empty before the first.
@@ -42,6 +43,7 @@ impl Member {
         Self {
             uid: cluster.metadata.uid.clone(),
             name: cluster.metadata.name.clone(),
+            labels: cluster.metadata.labels.clone(),
             accepted: cluster.spec.accepted,
             frozen: cluster.metadata.annotations.get(FROZEN).cloned(),
             key: certificate.key_fingerprint,
@@ -113,9 +115,9 @@ impl Roster {
         self.members.get(cluster).cloned()
     }
 
-    /// Names of all clusters; `None` before they are read.
-    pub fn names(&self) -> Option<Vec<String>> {
-        self.synced.then(|| self.members.values().map(|(_, member)| member.name.clone()).collect())
+    /// All clusters; `None` before they are read.
+    pub fn all(&self) -> Option<Vec<Arc<Member>>> {
+        self.synced.then(|| self.members.values().map(|(_, member)| member.clone()).collect())
     }
 
     pub fn named_by_system_uid(&self, system_uid: &str) -> Vec<String> {

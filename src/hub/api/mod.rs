@@ -40,7 +40,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::views::Decisions;
 use self::{
     lane::Lane,
-    ports::{Admit, ClusterNames, Group, Overlay, View},
+    ports::{Admit, Clusters, Group, Overlay, View},
 };
 use super::{
     auth::{Audit, Tokens},
@@ -67,7 +67,7 @@ pub struct Setup {
     pub questions: Option<Questions>,
     pub overlays: BTreeMap<GroupVersionKind, Arc<dyn Overlay>>,
     pub admissions: BTreeMap<GroupVersionKind, Admit>,
-    pub cluster_names: ClusterNames,
+    pub clusters: Clusters,
     /// `HOST:PORT`, as discovery names the server.
     pub address: String,
     /// Ends watches.

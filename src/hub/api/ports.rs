@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::{
-    hub::metrics::ReplicaFigures,
+    hub::{agents::roster::Member, metrics::ReplicaFigures},
     kinds::strict::Finding,
     model::{FieldError, Grant, Uid},
     store::Revision,
@@ -45,9 +45,9 @@ pub trait Group: Send + Sync {
     fn figures(&self) -> ReplicaFigures;
 }
 
-/// Names of all clusters as this replica knows them; `None` before it has read them. Sync, and from memory: it is asked on
+/// All clusters as this replica knows them; `None` before it has read them. Sync, and from memory: it is asked on
 /// every write of an Application.
-pub type ClusterNames = Arc<dyn Fn() -> Option<Vec<String>> + Send + Sync>;
+pub type Clusters = Arc<dyn Fn() -> Option<Vec<Arc<Member>>> + Send + Sync>;
 
 /// The part of admission that is not in the kind: `flow::admit`.
 #[derive(Clone, Copy)]

@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    policy::{Amount, Comparison, FleetRollout, MetricGate, OnFailure, RolloutPolicy, RolloutType, WavePolicy},
+    policy::{
+        Amount, Comparison, FleetRollout, MetricGate, OnFailure, PrometheusServer, RolloutPolicy, RolloutType,
+        WavePolicy,
+    },
     request::{Action, Answer, Request},
     status::{ClusterProgress, RolloutStatus, WaveStatus},
 };
 use super::{Digest, Timestamp, Uid};
 
+pub mod approval;
 mod policy;
 pub mod request;
 mod status;

@@ -101,6 +101,24 @@ pub struct FleetRollout {
     pub max_rollouts: Option<u32>,
     /// The same, for the clusters of one region.
     pub max_rollouts_per_region: Option<u32>,
+    pub prometheus: Option<PrometheusServer>,
+}
+
+/// The server for all metric gates. Files are in the folder `prometheus` of each replica's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PrometheusServer {
+    /// Without `/api/v1/query`.
+    pub url: String,
+    /// Authorities as PEM. Default: those of the system.
+    pub ca_file: Option<String>,
+    /// A bearer token.
+    pub token_file: Option<String>,
+}
+
+impl MetricGate {
+    /// What the hub replaces in a query.
+    pub const VARIABLES: [&str; 3] = ["$application", "$clusters", "$namespace"];
 }
 
 impl Amount {

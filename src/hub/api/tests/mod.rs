@@ -22,6 +22,7 @@ use super::{Api, Setup, namespaces, ports::Admit};
 use crate::{
     flow,
     hub::{
+        agents::roster::Member,
         auth::{ADMIN_GROUP, Audit, Tokens},
         desk::Questions,
         listen::{Peer, Person},
@@ -99,7 +100,7 @@ impl Hub {
                 Admit { faults: flow::admit::admit, warnings: flow::admit::warnings },
             )]
             .into(),
-            cluster_names: Arc::new(|| Some(vec!["eu-west".to_owned()])),
+            clusters: Arc::new(|| Some(vec![Arc::new(Member { name: "eu-west".into(), ..Default::default() })])),
             address: "hub:1".into(),
             stop: CancellationToken::new(),
         });
