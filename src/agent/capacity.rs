@@ -8,15 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::Capacity;
 use crate::{
-    flow::{capacity::measure, observe::Pods},
-    model::{NodeFacts, ObjectRef, PodFacts, Resources, Sketch, Timestamp},
+    flow::{
+        capacity::measure,
+        observe::{Observed, Pods},
+    },
+    model::{
+        NodeFacts, ObjectRef, PodFacts, Resources, Sketch, Timestamp,
+        node::{PodFault, PodTemplate},
+    },
 };
 
 mod rules;
 pub mod scalers;
+mod templates;
 
 use rules::Rules;
 use scalers::Scalers;
+use templates::{ReplicaSets, Templates};
 
 type PodKey = (String, String);
 
@@ -27,6 +35,7 @@ pub struct Index {
     /// By node: the requests of its unfinished pods, and how many they are.
     used: BTreeMap<String, (Resources, u32)>,
     workloads: BTreeMap<ObjectRef, Crew>,
+    replica_sets: ReplicaSets,
     rules: Rules,
     pub scalers: Scalers,
     /// Labels of nodes that placement may ask for beside those that everybody knows.
@@ -45,6 +54,8 @@ struct Slot {
     workload: Option<ObjectRef>,
     trouble: Option<String>,
     ready_since: Option<Timestamp>,
+    template: PodTemplate,
+    fault: PodFault,
 }
 
 /// The pods of one workload.
@@ -55,6 +66,7 @@ struct Crew {
     held: Resources,
     troubled: BTreeMap<PodKey, String>,
     pods: u32,
+    templates: Templates,
 }
 
 /// What a change touched.
@@ -95,6 +107,9 @@ impl Index {
             }
             Capacity::Pod(pod) => self.replace(key_of(&pod), Some(slot(pod)), &mut touched),
             Capacity::PodGone { namespace, name } => self.replace((namespace, name), None, &mut touched),
+            Capacity::ReplicaSetsReset(sets) => touched.workloads = self.replica_sets.reset(sets),
+            Capacity::ReplicaSet(set) => touched.workloads = self.replica_sets.put(set),
+            Capacity::ReplicaSetGone(name) => touched.workloads.extend(self.replica_sets.remove(&name)),
             Capacity::RulesReset(kind, rules) => touched.room = self.rules.reset(kind, rules),
             Capacity::Rule(kind, rule) => touched.room = self.rules.put(kind, rule),
             Capacity::ScalersReset(scalers) => touched.scaled = self.scalers.reset(scalers),
@@ -105,10 +120,19 @@ impl Index {
         touched
     }
 
-    fn replace(&mut self, key: PodKey, new: Option<Slot>, touched: &mut Touched) {
+    fn replace(&mut self, key: PodKey, mut new: Option<Slot>, touched: &mut Touched) {
         // Neither the sketch nor a report depends on this time.
         let ready_since = new.as_ref().and_then(|new| new.ready_since);
         let old = self.pods.remove(&key).map(|old| Slot { ready_since, ..old });
+        if let (Some(old), Some(new)) = (&old, &mut new)
+            && old.template == new.template
+            && old.fault.shown.is_some()
+            && old.fault.shown == new.fault.possible
+        {
+            // The status omits the cause while the kubelet backs off or tries again.
+            new.fault.shown = new.fault.shown.into_iter().chain(old.fault.shown).min();
+            new.trouble.clone_from(&old.trouble);
+        }
         if old != new {
             if let Some(old) = &old {
                 self.count(&key, old, false, touched);
@@ -148,20 +172,27 @@ impl Index {
             Some(trouble) if joins => crew.troubled.insert(key.clone(), trouble.clone()),
             _ => crew.troubled.remove(key),
         };
+        crew.templates.count(&key.1, slot, joins);
         if crew.pods == 0 {
             self.workloads.remove(workload);
         }
     }
 
-    pub fn pods_of(&self, workload: &ObjectRef) -> Pods {
+    /// Without `observed`, no pod counts as one of the present template.
+    pub fn pods_of(&self, workload: &ObjectRef, observed: Option<&Observed>) -> Pods {
         let scaled = self.scalers.scales(workload) == Some(true);
         let crew = self.workloads.get(workload);
         let trouble = |crew: &Crew| crew.troubled.values().next().cloned();
+        let present = |Observed { template, .. }: &Observed| {
+            let set = self.replica_sets.of(workload, template);
+            crew.map_or(&Templates::default(), |crew| &crew.templates).present(template, set)
+        };
         Pods {
             bound: crew.map_or(0, |crew| crew.bound),
             held: crew.map(|crew| crew.held.clone()).unwrap_or_default(),
             trouble: crew.and_then(trouble),
             scaled,
+            present: observed.map(present).unwrap_or_default(),
         }
     }
 
@@ -202,6 +233,8 @@ fn slot(pod: PodFacts) -> Slot {
         workload: pod.workload,
         trouble: pod.trouble,
         ready_since: pod.ready_since,
+        template: pod.template,
+        fault: pod.fault,
     }
 }
 
@@ -248,17 +281,20 @@ mod tests {
         index.apply(Capacity::NodesReset(vec![node("n1")]));
         index.apply(Capacity::PodsReset(vec![pod("a", "n1", None), pod("b", "", Some("FailedScheduling: no room"))]));
         assert_eq!(
-            index.pods_of(&web()),
+            index.pods_of(&web(), None),
             Pods {
                 bound: 1,
                 held: Resources::of([("cpu", 100)]),
                 trouble: Some("FailedScheduling: no room".into()),
-                scaled: false
+                ..Pods::default()
             }
         );
         let touched = index.apply(Capacity::Pod(pod("b", "n1", None)));
         assert!(touched.room && touched.workloads.contains(&web()));
-        assert_eq!(index.pods_of(&web()), Pods { bound: 2, held: Resources::of([("cpu", 200)]), ..Pods::default() });
+        assert_eq!(
+            index.pods_of(&web(), None),
+            Pods { bound: 2, held: Resources::of([("cpu", 200)]), ..Pods::default() }
+        );
         assert_eq!(index.used["n1"], (Resources::of([("cpu", 200)]), 2));
         assert_eq!(index.apply(Capacity::Pod(pod("b", "n1", None))), Touched::default(), "nothing changed");
         index.apply(Capacity::Pod(PodFacts { finished: true, ..pod("b", "n1", None) }));

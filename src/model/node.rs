@@ -2,7 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{demand::Taint, object::ObjectRef, quantity::Resources, time::Timestamp};
+use super::{
+    demand::Taint,
+    object::{ObjectName, ObjectRef},
+    quantity::Resources,
+    report::Fault,
+    time::Timestamp,
+};
 
 /// A node, as far as placement can see it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -32,6 +38,39 @@ pub struct PodFacts {
     pub workload: Option<ObjectRef>,
     /// Why it does not run, in the member's words: `ImagePullBackOff: …`, `FailedScheduling: …`, `CrashLoopBackOff: …`.
     pub trouble: Option<String>,
+    pub template: PodTemplate,
+    pub fault: PodFault,
+}
+
+/// The labels by which a controller tells the templates of its pods apart; empty if a pod has none.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct PodTemplate {
+    /// `pod-template-hash` or `controller-revision-hash`.
+    pub hash: String,
+    /// `pod-template-generation`, of a DaemonSet.
+    pub generation: String,
+}
+
+/// What the status of a pod says against its template.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PodFault {
+    /// Of all its containers.
+    pub restarts: u32,
+    pub shown: Option<Fault>,
+    /// A fault that the status does not show and does not rule out. If the pod had it before, it still has it.
+    pub possible: Option<Fault>,
+}
+
+/// A ReplicaSet, as far as it tells which pods of a Deployment are of which template.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ReplicaSetFacts {
+    pub name: ObjectName,
+    /// The name of its Deployment and the digest of its template; `None` without a Deployment or without replicas.
+    pub source: Option<(String, String)>,
+    /// [`PodTemplate::hash`] of its pods.
+    pub hash: String,
+    /// Why it cannot create pods.
+    pub fault: Option<Fault>,
 }
 
 /// An object of the member that sets the replicas of a workload: a HorizontalPodAutoscaler.

@@ -212,7 +212,7 @@ pub enum Fault {
     BadImage,
     /// The member refuses the pods, or cannot create their containers.
     BadPod,
-    /// Pods wait for a node, or for a quota.
+    /// Pods wait for a node, a quota, or a part of the member that does not answer.
     NoNode,
     /// The registry does not answer, or answers with an error of its own.
     Registry,

@@ -16,7 +16,8 @@ use crate::model::{
     placement::Patch,
     protocol::{Hello, LedgerLine, Refuse, ResumeToken, ToAgent, ToHub, Welcome},
     report::{
-        ComponentReport, Endpoint, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount, WorkloadReport,
+        ComponentReport, Endpoint, Fault, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount,
+        WorkloadReport,
     },
     run::{Run, RunState},
     sketch::{NamespaceRules, NodeKind, SHAPES_MAX, Shape},
@@ -194,8 +195,18 @@ fn report() -> impl Strategy<Value = Report> {
     });
     let workload = (object_ref(), replicas.clone(), resources(), any::<bool>())
         .prop_map(|(object, replicas, held, scaled)| WorkloadReport { object, replicas, held, scaled });
-    let component = (name(), any::<bool>(), text(), option::of(replicas), resources(), vec(workload, 0..3)).prop_map(
-        |(name, healthy, message, replicas, held, workloads)| ComponentReport {
+    let faults = vec![
+        Fault::CrashLoop,
+        Fault::BadImage,
+        Fault::BadPod,
+        Fault::NoNode,
+        Fault::Registry,
+        Fault::Failed,
+        Fault::Deadline,
+    ];
+    let evidence = (any::<u32>(), option::of(proptest::sample::select(faults)));
+    let component = (name(), any::<bool>(), text(), option::of(replicas), resources(), vec(workload, 0..3), evidence)
+        .prop_map(|(name, healthy, message, replicas, held, workloads, (restarts, fault))| ComponentReport {
             workloads,
             name,
             healthy,
@@ -203,8 +214,9 @@ fn report() -> impl Strategy<Value = Report> {
             replicas,
             held,
             scaled: healthy,
-        },
-    );
+            restarts,
+            fault,
+        });
     let refused = (text(), text()).prop_map(|(reason, message)| Refused { reason, message });
     let head = (uid(), uid(), any::<u64>(), name(), any::<bool>(), option::of(refused));
     let notice = (text(), text()).prop_map(|(reason, message)| Notice { reason, message });
@@ -411,6 +423,7 @@ fn what_a_member_says_is_cut_and_not_refused() {
         components: vec![proto::ComponentReport {
             name: "web".into(),
             message: long(9_000),
+            fault: 99,
             held: (0..100).map(|number| (format!("r{number}"), i64::MAX)).collect(),
             ..Default::default()
         }],
@@ -428,6 +441,7 @@ fn what_a_member_says_is_cut_and_not_refused() {
         proto::Facts { region: long(100), zone: long(100), kubernetes_version: long(100), ..Default::default() };
     assert!(beat(proto::to_hub::Message::Facts(facts)).is_ok());
     let Ok(ToHub::Report(told)) = beat(proto::to_hub::Message::Report(report)) else { panic!("a report") };
+    assert_eq!(told.components[0].fault, None, "a fault that only a newer agent knows");
     let object = &told.objects[0];
     assert!(object.message.ends_with('…') && object.message.len() <= limits::MESSAGE_TEXT_BYTES_MAX);
     assert!(object.reason.len() <= limits::WORD_BYTES_MAX);

@@ -14,8 +14,8 @@ use crate::model::{
     incident::{POD_GROUPS_MAX, PodGroup, Uptimes},
     protocol::{Heartbeat, Hello, LedgerLine, ResumeToken, ToHub},
     report::{
-        ComponentReport, ENDPOINTS_MAX, Endpoint, Health, Notice, ObjectReport, ObjectState, Refused, ReplicaCount,
-        WorkloadReport,
+        ComponentReport, ENDPOINTS_MAX, Endpoint, Fault, Health, Notice, ObjectReport, ObjectState, Refused,
+        ReplicaCount, WorkloadReport,
     },
 };
 
@@ -286,6 +286,16 @@ impl From<&ComponentReport> for proto::ComponentReport {
             held: workload.held.0.clone().into_iter().collect(),
             scaled: workload.scaled,
         };
+        let fault = match component.fault {
+            None => proto::Fault::Unspecified,
+            Some(Fault::CrashLoop) => proto::Fault::CrashLoop,
+            Some(Fault::BadImage) => proto::Fault::BadImage,
+            Some(Fault::BadPod) => proto::Fault::BadPod,
+            Some(Fault::NoNode) => proto::Fault::NoNode,
+            Some(Fault::Registry) => proto::Fault::Registry,
+            Some(Fault::Failed) => proto::Fault::Failed,
+            Some(Fault::Deadline) => proto::Fault::Deadline,
+        };
         Self {
             name: component.name.clone(),
             healthy: component.healthy,
@@ -293,6 +303,8 @@ impl From<&ComponentReport> for proto::ComponentReport {
             replicas: component.replicas.map(Into::into),
             held: component.held.0.clone().into_iter().collect(),
             scaled: component.scaled,
+            restarts: component.restarts,
+            fault: fault.into(),
             workloads: component.workloads.iter().map(workload).collect(),
         }
     }
@@ -310,6 +322,16 @@ impl TryFrom<proto::ComponentReport> for ComponentReport {
                 scaled: workload.scaled,
             })
         };
+        let fault = match proto::Fault::try_from(component.fault) {
+            Ok(proto::Fault::CrashLoop) => Some(Fault::CrashLoop),
+            Ok(proto::Fault::BadImage) => Some(Fault::BadImage),
+            Ok(proto::Fault::BadPod) => Some(Fault::BadPod),
+            Ok(proto::Fault::NoNode) => Some(Fault::NoNode),
+            Ok(proto::Fault::Registry) => Some(Fault::Registry),
+            Ok(proto::Fault::Failed) => Some(Fault::Failed),
+            Ok(proto::Fault::Deadline) => Some(Fault::Deadline),
+            Ok(proto::Fault::Unspecified) | Err(_) => None,
+        };
         Ok(Self {
             name: word("component name", component.name)?,
             healthy: component.healthy,
@@ -317,8 +339,8 @@ impl TryFrom<proto::ComponentReport> for ComponentReport {
             replicas: component.replicas.map(Into::into),
             held: told_resources(component.held),
             scaled: component.scaled,
-            restarts: 0,
-            fault: None,
+            restarts: component.restarts,
+            fault,
             workloads: list("workloads", limits::MANIFESTS_MAX, component.workloads, workload)?,
         })
     }

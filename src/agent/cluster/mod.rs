@@ -9,9 +9,9 @@ use futures::stream::BoxStream;
 use serde_json::Value;
 
 use crate::model::{
-    GroupVersionKind, NodeFacts, ObjectRef, PodFacts, Uid,
+    GroupVersionKind, NodeFacts, ObjectName, ObjectRef, PodFacts, Uid,
     cluster::Facts,
-    node::{RuleFacts, RuleKind, ScalerFacts},
+    node::{ReplicaSetFacts, RuleFacts, RuleKind, ScalerFacts},
 };
 
 /// Field manager of every write but overlays.
@@ -73,7 +73,7 @@ pub trait Cluster: Send + Sync + 'static {
     /// gap, with a [`Live::Reset`].
     fn watch(&self, gvk: &GroupVersionKind) -> BoxStream<'static, Live>;
 
-    /// Nodes and pods of the whole cluster, what bounds the pods of each namespace, and what scales workloads.
+    /// Nodes, pods and ReplicaSets of the whole cluster, what bounds the pods of each namespace, and what scales workloads.
     fn watch_capacity(&self) -> BoxStream<'static, Capacity>;
 
     async fn facts(&self) -> Result<Facts, Rejection>;
@@ -154,6 +154,9 @@ pub enum Capacity {
         namespace: String,
         name: String,
     },
+    ReplicaSetsReset(Vec<ReplicaSetFacts>),
+    ReplicaSet(ReplicaSetFacts),
+    ReplicaSetGone(ObjectName),
     /// All there is of one kind of rules, or that the agent may not read them.
     RulesReset(RuleKind, Vec<RuleFacts>),
     Rule(RuleKind, RuleFacts),

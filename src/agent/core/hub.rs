@@ -13,7 +13,7 @@ use super::{
 use crate::{
     agent::ledger::{Entry, Write},
     model::{
-        Digest, Now, Report, Sketch, Uid, Work,
+        Digest, Now, ObjectRef, Report, Sketch, Uid, Work,
         protocol::{Hello, LedgerLine, PROTOCOL, PROTOCOL_MIN, REVOKED, Refuse, ToAgent, ToHub, Welcome},
         report::Refused,
         survival::PREFLIGHT_FEATURE,
@@ -520,7 +520,8 @@ impl Core {
 
     fn report_of(&self, application: &Uid) -> Option<Report> {
         if let Some(holding) = self.works.get(application) {
-            return Some(holding.report(|object| self.capacity.pods_of(object)));
+            let observed = |object: &ObjectRef| holding.objects.get(object)?.observed.as_ref();
+            return Some(holding.report(|object| self.capacity.pods_of(object, observed(object))));
         }
         let Link::Open(standing) = &self.link else { return None };
         let broken = self.broken.iter().find(|broken| broken.application.as_ref() == Some(application));

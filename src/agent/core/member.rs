@@ -136,7 +136,7 @@ impl Core {
         while self.calls.len() < self.config.calls_max {
             let Some(holding) = self.works.get_mut(application) else { return Turn::Ended };
             let is_synced = |gvk: &GroupVersionKind| self.watches.get(gvk) == Some(&true);
-            let pods = |object: &ObjectRef| self.capacity.pods_of(object);
+            let pods = |object: &ObjectRef| self.capacity.pods_of(object, None);
             let next = holding.next(now, is_synced, pods, may_remove, &mut self.jitter);
             let Some((object, step)) = next else { return Turn::Ended };
             // Rule 5: the component may have started in another cluster while the hub was not heard.

@@ -17,7 +17,7 @@ use crate::{
     },
     model::{
         Digest, ObjectRef, pointer,
-        report::{Health, ReplicaCount},
+        report::{Fault, Health, ReplicaCount},
         run::{Run, RunState},
     },
 };
@@ -186,5 +186,7 @@ fn observed(run: &Run) -> Observed {
             ),
         ),
     };
-    Observed { health, reason: reason.into(), message, replicas: has_pods.then(ReplicaCount::default), endpoint: None }
+    let fault = (run.state == RunState::Failed).then_some(Fault::Failed);
+    let replicas = has_pods.then(ReplicaCount::default);
+    Observed { health, reason: reason.into(), message, replicas, fault, ..Observed::default() }
 }

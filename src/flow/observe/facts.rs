@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::fault;
 use crate::model::{
     GroupVersionKind, NodeFacts, ObjectName, ObjectRef, PodFacts, Resources, Timestamp,
     cluster::ZONE_LABEL,
@@ -49,6 +50,8 @@ pub fn pod(pod: &Value) -> PodFacts {
         ready_since: ready.and_then(since),
         workload: workload(pod),
         trouble: trouble(pod, phase),
+        template: fault::template_of_pod(pod),
+        fault: fault::of_pod(pod, finished),
     }
 }
 
@@ -165,11 +168,11 @@ pub(super) fn items<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item 
     object.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 
-fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
+pub(super) fn condition<'a>(object: &'a Value, type_: &str) -> Option<&'a Value> {
     items(object, "/status/conditions").find(|found| found.get("type").and_then(Value::as_str) == Some(type_))
 }
 
-fn truth(condition: &Value) -> bool {
+pub(super) fn truth(condition: &Value) -> bool {
     condition.get("status").and_then(Value::as_str) == Some("True")
 }
 
@@ -222,12 +225,16 @@ fn add(sum: &mut BTreeMap<String, i64>, amounts: &Resources) {
     }
 }
 
+/// The reference to the controlling owner.
+pub(super) fn controller(object: &Value) -> Option<&Value> {
+    items(object, "/metadata/ownerReferences").find(|owner| owner["controller"] == true)
+}
+
 /// The controlling owner. A ReplicaSet whose name ends in the pod-template hash represents its Deployment; a pod
 /// without an owner represents itself.
 fn workload(pod: &Value) -> Option<ObjectRef> {
-    let controls = |owner: &&Value| owner.get("controller").and_then(Value::as_bool) == Some(true);
     let namespace = string(pod, "/metadata/namespace");
-    let Some(owner) = items(pod, "/metadata/ownerReferences").find(controls) else {
+    let Some(owner) = controller(pod) else {
         let name = ObjectName::new(&namespace, &string(pod, "/metadata/name"));
         return Some(ObjectRef { gvk: GroupVersionKind::new("", "v1", "Pod"), name });
     };

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::Observed;
+use super::{Observed, fault};
 use crate::{
     kinds::application::WITHOUT_ADDRESS_ANNOTATION,
-    model::report::{Health, ReplicaCount},
+    model::report::{Fault, Health, ReplicaCount},
 };
 
 /// The reason while the status is about an earlier version of the object.
@@ -21,8 +21,7 @@ pub fn observe(object: &Value) -> Observed {
         (live.int("/metadata/generation"), live.int("/status/observedGeneration"))
         && observed < generation
     {
-        return progressing(NOT_OBSERVED, &format!("its controller has not processed generation {generation} yet"))
-            .with(live.replicas());
+        return not_observed(generation).with(live.replicas());
     }
     let group = object.get("apiVersion").and_then(Value::as_str).and_then(|text| text.split_once('/'));
     let judged = match (group.map_or("", |(group, _)| group), live.text("/kind")) {
@@ -65,6 +64,19 @@ fn progressing(reason: &str, message: &str) -> Observed {
 
 fn unhealthy(reason: &str, message: &str) -> Observed {
     Observed { health: Health::Unhealthy, reason: reason.into(), message: message.into(), ..Observed::default() }
+}
+
+fn failed(reason: &str, message: &str) -> Observed {
+    Observed { fault: Some(Fault::Failed), ..unhealthy(reason, message) }
+}
+
+fn replica_failure(found: &Found<'_>) -> Observed {
+    let fault = (found.reason == "FailedCreate").then(|| fault::of_creation(found.message));
+    Observed { fault, ..unhealthy(found.reason, found.message) }
+}
+
+fn not_observed(generation: i64) -> Observed {
+    progressing(NOT_OBSERVED, &format!("its controller has not processed generation {generation} yet"))
 }
 
 impl Observed {
@@ -161,10 +173,10 @@ fn counted(ready: i64, desired: i64) -> String {
 
 fn deployment(live: Live<'_>) -> Observed {
     if let Some(failure) = live.holds("ReplicaFailure") {
-        return unhealthy(failure.reason, failure.message);
+        return replica_failure(&failure);
     }
     if let Some(progress) = live.condition("Progressing").filter(|found| found.reason == "ProgressDeadlineExceeded") {
-        return unhealthy(progress.reason, progress.message);
+        return Observed { fault: Some(Fault::Deadline), ..unhealthy(progress.reason, progress.message) };
     }
     let desired = live.desired();
     let (replicas, updated) = (live.count("/status/replicas"), live.count("/status/updatedReplicas"));
@@ -223,7 +235,7 @@ fn daemon_set(live: Live<'_>) -> Observed {
 
 fn replica_set(live: Live<'_>) -> Observed {
     if let Some(failure) = live.holds("ReplicaFailure") {
-        return unhealthy(failure.reason, failure.message);
+        return replica_failure(&failure);
     }
     let (desired, ready) = (live.desired(), live.count("/status/readyReplicas"));
     if live.int("/status/observedGeneration").is_none() {
@@ -238,8 +250,8 @@ fn replica_set(live: Live<'_>) -> Observed {
 }
 
 fn job(live: Live<'_>) -> Observed {
-    if let Some(failed) = live.holds("Failed") {
-        return unhealthy(failed.reason, failed.message);
+    if let Some(found) = live.holds("Failed") {
+        return failed(found.reason, found.message);
     }
     if live.holds("Complete").is_some() {
         return healthy("completed");
@@ -255,8 +267,8 @@ fn pod(live: Live<'_>) -> Observed {
     let trouble = facts.trouble.as_deref().and_then(|trouble| trouble.split_once(": "));
     match (live.text("/status/phase"), trouble) {
         ("Succeeded", _) => healthy("completed"),
-        ("Failed", Some((reason, message))) => unhealthy(reason, message),
-        ("Failed", None) => unhealthy("Failed", live.text("/status/message")),
+        ("Failed", Some((reason, message))) => failed(reason, message),
+        ("Failed", None) => failed("Failed", live.text("/status/message")),
         ("Running", None) if facts.ready => healthy("ready"),
         ("Pending", Some((reason @ "FailedScheduling", message))) => progressing(reason, message),
         (_, Some((reason, message))) => unhealthy(reason, message),
@@ -309,8 +321,15 @@ fn definition(live: Live<'_>) -> Observed {
 
 /// Any other kind: what its conditions say; without conditions that it exists is all that can be said.
 fn conditioned(live: Live<'_>, positive: &[&str]) -> Observed {
+    // Many kinds name the observed generation in their conditions only, and some just in those that changed.
+    let conditions = super::facts::items(live.0, "/status/conditions");
+    let observed = conditions.filter_map(|found| found["observedGeneration"].as_i64()).max();
+    let generation = live.count("/metadata/generation");
+    if live.int("/status/observedGeneration").or(observed).is_some_and(|observed| observed < generation) {
+        return not_observed(generation);
+    }
     if let Some(stalled) = live.holds("Stalled") {
-        return unhealthy(stalled.reason, stalled.message);
+        return failed(stalled.reason, stalled.message);
     }
     if let Some(reconciling) = live.holds("Reconciling") {
         return progressing(reconciling.reason, reconciling.message);
@@ -468,6 +487,15 @@ mod tests {
             ),
             ("cronjob", of("batch/v1", "CronJob", json!({}), json!({})), HEALTHY),
         ]);
+    }
+
+    #[test]
+    fn a_condition_of_the_former_generation_is_not_health() {
+        let thing = |observed: i64| {
+            json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"generation": 2},
+                "status": {"conditions": [{"type": "Ready", "status": "True", "observedGeneration": observed}]}})
+        };
+        check(vec![("former", thing(1), (Health::Progressing, NOT_OBSERVED)), ("present", thing(2), HEALTHY)]);
     }
 
     #[test]

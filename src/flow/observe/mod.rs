@@ -9,13 +9,14 @@ use crate::model::{
     ObjectRef, Report, Resources, Uid, Work,
     quantity::PODS,
     report::{
-        ComponentReport, ENDPOINTS_MAX, Endpoint, Health, ObjectReport, ObjectState, Refused, ReplicaCount,
+        ComponentReport, ENDPOINTS_MAX, Endpoint, Fault, Health, ObjectReport, ObjectState, Refused, ReplicaCount,
         WorkloadReport,
     },
 };
 
 mod endpoint;
 pub mod facts;
+pub mod fault;
 mod health;
 pub mod lack;
 mod reported;
@@ -33,6 +34,9 @@ pub struct Observed {
     pub replicas: Option<ReplicaCount>,
     /// For Services and Ingresses with an external address.
     pub endpoint: Option<Box<Endpoint>>,
+    /// The fault that its own status shows.
+    pub fault: Option<Fault>,
+    pub template: fault::Template,
 }
 
 impl Observed {
@@ -44,7 +48,15 @@ impl Observed {
 
 impl Default for Observed {
     fn default() -> Self {
-        Self { health: Health::Unknown, reason: String::new(), message: String::new(), replicas: None, endpoint: None }
+        Self {
+            health: Health::Unknown,
+            reason: String::new(),
+            message: String::new(),
+            replicas: None,
+            endpoint: None,
+            fault: None,
+            template: fault::Template::Unknown,
+        }
     }
 }
 
@@ -58,6 +70,19 @@ pub struct Pods {
     pub trouble: Option<String>,
     /// An autoscaler of the member sets their number.
     pub scaled: bool,
+    pub present: PresentPods,
+}
+
+/// The pods that are of the present template of their workload.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PresentPods {
+    /// The hash in their labels and names, if the workload can have pods of several templates.
+    pub hash: Option<String>,
+    pub restarts: u32,
+    /// The first in the order of [`Fault`].
+    pub fault: Option<Fault>,
+    /// Of the first pod with a fault.
+    pub trouble: Option<String>,
 }
 
 /// One object of a work, with its current state.
@@ -75,9 +100,22 @@ pub struct Standing<'a> {
     pub pods: Pods,
 }
 
+impl Standing<'_> {
+    /// Restarts and the fault of its manifest. An object that is not written yet runs another manifest, and has neither.
+    pub fn evidence(&self) -> (u32, Option<Fault>) {
+        let Some(observed) = self.observed.filter(|_| self.state == ObjectState::Applied) else { return (0, None) };
+        let present = &self.pods.present;
+        // A Deployment keeps the conditions about a former ReplicaSet until the present one makes progress.
+        let is_present = present.hash.as_ref().is_none_or(|hash| observed.message.contains(hash));
+        (present.restarts, observed.fault.filter(|_| is_present).into_iter().chain(present.fault).min())
+    }
+}
+
 /// The health and the endpoint of a live object.
 pub fn observe(live: &serde_json::Value) -> Observed {
-    Observed { endpoint: endpoint::endpoint(live).map(Box::new), ..health::observe(live) }
+    let observed = health::observe(live);
+    let template = fault::template(live, observed.reason != health::NOT_OBSERVED);
+    Observed { endpoint: endpoint::endpoint(live).map(Box::new), template, ..observed }
 }
 
 /// Sums a work up. `standings` are its manifests in order, then the removals that are not done.
@@ -174,8 +212,8 @@ fn component(name: &str, standings: &[&Standing<'_>]) -> ComponentReport {
         held,
         workloads,
         scaled: standings.iter().any(|standing| standing.pods.scaled),
-        restarts: 0,
-        fault: None,
+        restarts: standings.iter().map(|standing| standing.evidence().0).fold(0, u32::saturating_add),
+        fault: standings.iter().filter_map(|standing| standing.evidence().1).min(),
     }
 }
 
@@ -211,7 +249,7 @@ fn complaint(standing: &Standing<'_>) -> Option<(u8, String)> {
     let counted = counted.unwrap_or_default();
     // What keeps pods from running is more useful than a passed deadline.
     let late = observed.reason == "ProgressDeadlineExceeded";
-    match &standing.pods.trouble {
+    match standing.pods.present.trouble.as_ref().or(standing.pods.trouble.as_ref()) {
         _ if observed.health == Health::Unhealthy && !late => {
             Some((1, named(&observed.reason, &observed.message) + &counted))
         }

@@ -27,6 +27,7 @@ impl Member {
     fn reconcile(&mut self, now: Now, workload: &mut Workload) -> bool {
         let nodes = self.nodes.admitting(&workload.template).map(str::to_owned).collect::<Vec<_>>();
         let mut freed = self.advance(now, workload);
+        workload.limit_retries();
         // Deleting old pods makes room for new ones, which may let more old ones go once ready.
         loop {
             let surplus = workload.surplus(&nodes);
@@ -69,7 +70,8 @@ impl Member {
                 continue;
             }
             let working = matches!(pod.phase, Phase::Working { .. });
-            pod.phase = if working { Phase::Finished } else { after_start.clone() };
+            let next = if working { Phase::Finished } else { after_start.clone() };
+            pod.phase = pod.failure(now.monotonic_ms).unwrap_or(next);
             if let Some(node) = pod.node.as_deref().filter(|_| working) {
                 self.nodes.release(node, &pod.template);
                 freed = true;
@@ -119,7 +121,7 @@ impl Member {
                     let Digest(bytes) = Digest::of(name.as_bytes());
                     let jitter = u64::from(bytes[0]) * self.config.pod_jitter_ms / 255;
                     let until_ms = now.monotonic_ms + self.config.pod_start_ms + jitter;
-                    if pod.template.broken_image.is_some() { Phase::Broken } else { Phase::Starting { until_ms } }
+                    Phase::Starting { until_ms }
                 }
                 Err(why) => Phase::Pending(why),
             };

@@ -401,6 +401,8 @@ impl Member {
             ready_since: pod.ready_since(),
             workload: Some(workload.object.clone()),
             trouble: pod.trouble(),
+            template: workload.template_of(pod),
+            fault: workload.fault_of(pod),
         })
     }
 

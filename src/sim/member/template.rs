@@ -2,14 +2,15 @@
 
 use serde_json::Value;
 
-use crate::model::{
-    Demand, Digest, Resources,
-    demand::Toleration,
-    quantity::{CPU, MEMORY, Quantity},
+use crate::{
+    flow::observe::fault::template_digest,
+    model::{
+        Demand, Resources,
+        demand::Toleration,
+        quantity::{CPU, MEMORY, Quantity},
+        report::Fault,
+    },
 };
-
-/// Images whose name contains this can never be pulled.
-const BROKEN: &str = "broken";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
@@ -17,8 +18,8 @@ pub struct Template {
     pub hash: String,
     pub demand: Demand,
     pub limits: Resources,
-    /// The first image that cannot be pulled.
-    pub broken_image: Option<String>,
+    /// The first image that does not run: its fault, and the kubelet's words.
+    pub defect: Option<(Fault, String)>,
     /// A container that asks for no CPU or memory: a quota on it then refuses the pod.
     pub first_container: String,
 }
@@ -28,9 +29,8 @@ impl Template {
     pub fn of(template: &Value) -> Self {
         let spec = &template["spec"];
         let containers = || list(&spec["containers"]);
-        let images = containers().chain(list(&spec["initContainers"])).filter_map(|c| c["image"].as_str());
         Self {
-            hash: Digest::of_json(template).to_string()[..10].to_owned(),
+            hash: template_digest(template),
             demand: Demand {
                 requests: total(spec, "requests"),
                 node_selector: serde_json::from_value(spec["nodeSelector"].clone()).unwrap_or_default(),
@@ -38,9 +38,27 @@ impl Template {
                 ..Demand::default()
             },
             limits: total(spec, "limits"),
-            broken_image: images.filter(|image| image.contains(BROKEN)).map(str::to_owned).next(),
+            defect: list(&spec["initContainers"]).chain(containers()).find_map(defect),
             first_container: containers().next().and_then(|c| c["name"].as_str()).unwrap_or_default().to_owned(),
         }
+    }
+}
+
+/// The registry `down.example` does not answer, no image has the tag `missing`, and those with the tag `crash` exit. An
+/// image with `broken` in its name is not pulled, and the kubelet gives no cause.
+fn defect(container: &Value) -> Option<(Fault, String)> {
+    let (name, image) = (container["name"].as_str()?, container["image"].as_str()?);
+    let pull = |cause| format!("ErrImagePull: container {name}: failed to resolve reference {image:?}: {cause}");
+    if image.starts_with("down.example/") {
+        Some((Fault::Registry, pull("dial tcp 192.0.2.1:443: i/o timeout")))
+    } else if image.ends_with(":missing") {
+        Some((Fault::BadImage, pull("not found")))
+    } else if image.ends_with(":crash") {
+        Some((Fault::CrashLoop, format!("CrashLoopBackOff: container {name} exited with 1 (Error)")))
+    } else if image.contains("broken") {
+        Some((Fault::Registry, format!("ImagePullBackOff: Back-off pulling image {image:?}")))
+    } else {
+        None
     }
 }
 
@@ -104,7 +122,7 @@ mod tests {
                 {"name": "b", "image": "x", "resources": {"requests": {"cpu": 1}}}],
             "initContainers": [{"name": "i", "image": "x", "resources": {"requests": {"memory": "1Gi"}}}]}}));
         assert_eq!(template.demand.requests, Resources::of([(CPU, 1250), (MEMORY, 1 << 30)]));
-        assert_eq!(template.broken_image, None);
+        assert_eq!(template.defect, None);
     }
 
     #[test]

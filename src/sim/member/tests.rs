@@ -1,7 +1,14 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{agent::cluster::OWNER_LABEL, model::Timestamp};
+use crate::{
+    agent::{
+        capacity::Index,
+        cluster::{Capacity, OWNER_LABEL},
+    },
+    flow::observe::observe,
+    model::{Timestamp, report::Fault},
+};
 
 fn at(ms: u64) -> Now {
     Now { wall: Timestamp::from_millis(1_700_000_000_000 + ms as i64), monotonic_ms: ms }
@@ -108,13 +115,39 @@ fn pods_of_a_lost_node_are_made_again() {
 }
 
 #[test]
-fn an_image_that_cannot_be_pulled_says_so() {
+fn an_image_that_does_not_run_stops_an_update_at_one_pod_until_it_is_taken_back() {
+    for kind in ["Deployment", "StatefulSet", "DaemonSet"] {
+        let mut member = member(3);
+        let left = if kind == "Deployment" { 3 } else { 2 };
+        for (image, expected) in [
+            ("web:1", (3, 0, None)),
+            ("web:crash", (left, 3, Some(Fault::CrashLoop))),
+            ("web:missing", (left, 0, Some(Fault::BadImage))),
+            ("down.example/web:2", (left, 0, Some(Fault::Registry))),
+            ("web:1", (3, 0, None)),
+        ] {
+            let mut object = deployment(3, image);
+            object["kind"] = kind.into();
+            member.apply(at(0), "shop", &object).expect("applied");
+            run(&mut member);
+            let (object, mut index) = (ObjectRef::of(&object).expect("ref"), Index::default());
+            index.apply(Capacity::PodsReset(member.pods().collect()));
+            let pods = index.pods_of(&object, Some(&observe(&member.get(&object).expect("there")))).present;
+            let ready = member.pods().filter(|pod| pod.ready).count();
+            assert_eq!((ready, pods.restarts, pods.fault), expected, "{kind} {image}");
+        }
+    }
+}
+
+#[test]
+fn a_job_that_crashes_fails() {
     let mut member = member(1);
-    member.apply(at(0), "shop", &deployment(1, "shop/broken:1")).expect("applied");
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "pay", "namespace": "shop"}, "spec": {
+        "template": {"spec": {"restartPolicy": "OnFailure", "containers": [{"name": "pay", "image": "pay:crash"}]}}}});
+    member.apply(at(0), "shop", &job).expect("applied");
     run(&mut member);
-    let pod = member.pods().next().expect("a pod");
-    assert_eq!(pod.trouble.as_deref(), Some("ImagePullBackOff: Back-off pulling image \"shop/broken:1\""));
-    assert!(!pod.ready);
+    let live = member.get(&ObjectRef::of(&job).expect("ref")).expect("there");
+    assert_eq!((observe(&live).fault, member.pods().count()), (Some(Fault::Failed), 0));
 }
 
 #[test]

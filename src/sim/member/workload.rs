@@ -5,7 +5,16 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Map, Value, json};
 
 use super::{schema::template_pointer, template::Template};
-use crate::model::{Digest, Now, ObjectRef, Timestamp};
+use crate::model::{
+    Digest, Now, ObjectRef, Timestamp,
+    node::{PodFault, PodTemplate},
+    report::Fault,
+};
+
+/// After so many restarts a crashing pod stays in its back-off, so that the member comes to rest, and a Job fails.
+const RESTARTS_MAX: u32 = 3;
+/// The kubelet's first back-off; it doubles.
+const BACK_OFF_MS: u64 = 10_000;
 
 /// One Deployment, StatefulSet, DaemonSet, Job or bare Pod, with its pods.
 #[derive(Debug)]
@@ -15,6 +24,8 @@ pub struct Workload {
     pub pods: BTreeMap<String, Pod>,
     /// Why the last pod could not be made, in the API server's words (a quota).
     pub failure: Option<String>,
+    /// A Job has used up its retries.
+    has_failed: bool,
     style: Style,
     generation: i64,
     /// Pods made so far: names and ages.
@@ -54,6 +65,11 @@ pub enum Phase {
     },
     /// Bound; its image cannot be pulled.
     Broken,
+    /// Bound; its container has exited again, and is restarted at this time.
+    Crashing {
+        restarts: u32,
+        until_ms: Option<u64>,
+    },
     Ready {
         since: Timestamp,
     },
@@ -68,17 +84,28 @@ impl Pod {
     pub fn trouble(&self) -> Option<String> {
         match &self.phase {
             Phase::Pending(why) if !why.is_empty() => Some(format!("FailedScheduling: {why}")),
-            Phase::Broken => {
-                let image = self.template.broken_image.as_deref().unwrap_or_default();
-                Some(format!("ImagePullBackOff: Back-off pulling image {image:?}"))
-            }
+            Phase::Broken | Phase::Crashing { .. } => self.template.defect.as_ref().map(|(_, words)| words.clone()),
             _ => None,
         }
+    }
+
+    /// What follows a start of its containers, if its image does not run.
+    pub fn failure(&self, now_ms: u64) -> Option<Phase> {
+        if self.template.defect.as_ref()?.0 != Fault::CrashLoop {
+            return Some(Phase::Broken);
+        }
+        let before = if let Phase::Crashing { restarts, .. } = self.phase { restarts } else { 0 };
+        let restarts = before + 1;
+        Some(Phase::Crashing {
+            restarts,
+            until_ms: (restarts < RESTARTS_MAX).then_some(now_ms + (BACK_OFF_MS << before)),
+        })
     }
 
     pub fn due(&self) -> Option<u64> {
         match self.phase {
             Phase::Starting { until_ms } | Phase::Working { until_ms } => Some(until_ms),
+            Phase::Crashing { until_ms, .. } => until_ms,
             _ => None,
         }
     }
@@ -108,6 +135,7 @@ impl Workload {
             template,
             pods: BTreeMap::new(),
             failure: None,
+            has_failed: false,
             style,
             generation,
             serial: 0,
@@ -134,6 +162,32 @@ impl Workload {
         self.expires_ms = self.expires_ms.or(expires_ms);
     }
 
+    /// Fails a Job whose pod has used up its retries.
+    pub fn limit_retries(&mut self) {
+        let is_spent = |pod: &Pod| matches!(pod.phase, Phase::Crashing { until_ms: None, .. });
+        self.has_failed |= matches!(self.style, Style::Once { .. }) && self.pods.values().any(is_spent);
+    }
+
+    pub fn template_of(&self, pod: &Pod) -> PodTemplate {
+        let hash = match self.style {
+            Style::Ordered { .. } => format!("{}-{}", self.object.name.name, pod.template.hash),
+            _ => pod.template.hash.clone(),
+        };
+        PodTemplate { hash, ..PodTemplate::default() }
+    }
+
+    pub fn fault_of(&self, pod: &Pod) -> PodFault {
+        let (restarts, shown) = match &pod.phase {
+            Phase::Pending(why) if !why.is_empty() => (0, Some(Fault::NoNode)),
+            Phase::Broken => (0, pod.template.defect.as_ref().map(|(fault, _)| *fault)),
+            Phase::Crashing { restarts, .. } if !matches!(self.style, Style::Once { .. }) => {
+                (*restarts, Some(Fault::CrashLoop))
+            }
+            _ => (0, None),
+        };
+        PodFault { restarts, shown, possible: None }
+    }
+
     fn is_current(&self, pod: &Pod) -> bool {
         pod.template.hash == self.template.hash
     }
@@ -146,6 +200,7 @@ impl Workload {
     pub fn surplus(&self, nodes: &[String]) -> Vec<String> {
         let desired = match self.style {
             Style::Replicas { count, unavailable, recreate, .. } => return self.retire(count, unavailable, recreate),
+            Style::Once { .. } if self.has_failed => return self.pods.keys().cloned().collect(),
             Style::Once { .. } | Style::Single => return vec![],
             Style::Ordered { count, .. } => (0..count).map(|ordinal| self.ordinal_name(ordinal)).collect::<Vec<_>>(),
             Style::EveryNode => nodes.iter().map(|node| self.node_pod_name(node)).collect(),
@@ -161,7 +216,13 @@ impl Workload {
                 let oldest = || stale.clone().next_back().filter(|_| all_ready);
                 extra.or_else(broken).or_else(oldest).into_iter().collect()
             }
-            _ => stale.collect(),
+            // `maxUnavailable` is 1: a ready pod goes only while every node has one.
+            _ => {
+                let (serving, idle): (Vec<_>, Vec<_>) =
+                    stale.partition(|name| desired.contains(name) && self.pods[name].is_ready());
+                let all_ready = desired.iter().all(|name| self.pods.get(name).is_some_and(Pod::is_ready));
+                idle.into_iter().chain(serving.into_iter().take(all_ready.into())).collect()
+            }
         }
     }
 
@@ -207,6 +268,7 @@ impl Workload {
                 let pinned = nodes.iter().map(|node| (self.node_pod_name(node), Some(node.clone())));
                 pinned.filter(|(name, _)| !self.pods.contains_key(name)).collect()
             }
+            Style::Once { .. } if self.has_failed => vec![],
             Style::Once { completions, parallelism } => {
                 let active = self.count(|pod| !pod.is_finished());
                 let number = completions.saturating_sub(self.pods.len()).min(parallelism.saturating_sub(active));
@@ -312,7 +374,10 @@ impl Workload {
                 number("succeeded", finished);
                 let start = before.get("startTime").cloned().unwrap_or_else(|| now.wall.to_string().into());
                 status.insert("startTime".into(), start);
-                if finished >= *completions {
+                if self.has_failed {
+                    let message = "Job has reached the specified backoff limit".into();
+                    conditions.push(("Failed", true, "BackoffLimitExceeded", message));
+                } else if finished >= *completions {
                     conditions.push(("SuccessCriteriaMet", true, "CompletionsReached", String::new()));
                     conditions.push(("Complete", true, "CompletionsReached", String::new()));
                 }

@@ -20,7 +20,7 @@ use tracing::debug;
 use super::KubeCluster;
 use crate::{
     agent::cluster::{Capacity, Live, OWNER_LABEL},
-    flow::observe::facts,
+    flow::observe::{facts, fault},
     model::{GroupVersionKind, ObjectRef, node::RuleKind},
 };
 
@@ -132,6 +132,11 @@ pub fn capacity(client: Client) -> BoxStream<'static, Capacity> {
         News::One(pod) => Capacity::Pod(pod),
         News::Gone(pod) => Capacity::PodGone { namespace: pod.namespace, name: pod.name },
     });
+    let sets = facts_of(&client, ("apps", "v1", "ReplicaSet"), "replicasets", fault::replica_set, |news| match news {
+        News::Reset(sets) => Capacity::ReplicaSetsReset(sets),
+        News::One(set) => Capacity::ReplicaSet(set),
+        News::Gone(set) => Capacity::ReplicaSetGone(set.name),
+    });
     let rules = |of: RuleKind, kind, plural, read| {
         facts_of(&client, ("", "v1", kind), plural, read, move |news| match news {
             News::Reset(rules) => Capacity::RulesReset(of, rules),
@@ -148,7 +153,7 @@ pub fn capacity(client: Client) -> BoxStream<'static, Capacity> {
         News::One(scaler) => Capacity::Scaler(scaler),
         News::Gone(scaler) => Capacity::ScalerGone { namespace: scaler.target.name.namespace, name: scaler.name },
     });
-    futures::stream::select_all([nodes, pods, quotas, ranges, volumes, scalers]).boxed()
+    futures::stream::select_all([nodes, pods, sets, quotas, ranges, volumes, scalers]).boxed()
 }
 
 /// What a watch says of objects of one kind.
