@@ -26,8 +26,8 @@ use crate::model::{
     rollout::RolloutState,
     run::Run,
     work::{
-        FENCED_FEATURE, Manifest, ORPHAN, PLACEMENT_AUTHOR, RELEASE_FEATURE, RUNS_FEATURE, Removal, RemovalReason,
-        holds_data, holds_objects,
+        FENCED_FEATURE, Manifest, ORPHAN, PAUSED_FEATURE, PLACEMENT_AUTHOR, RELEASE_FEATURE, RUNS_FEATURE, Removal,
+        RemovalReason, holds_data, holds_objects,
     },
 };
 
@@ -268,6 +268,7 @@ fn next_row(change: &Change<'_>, old: Option<&Row>, cluster: &Uid, part: Part, d
         trace: change.trace(cluster).to_owned(),
         runs,
         fenced,
+        paused: false,
         turn: None,
     };
     match old {
@@ -517,6 +518,7 @@ pub fn work<'r>(
         (orphans, ORPHAN),
         (row.runs.iter().any(Run::is_elsewhere), RUNS_FEATURE),
         (row.fenced, FENCED_FEATURE),
+        (row.paused, PAUSED_FEATURE),
         (row.removals.iter().any(|removal| holds_objects(&removal.object.gvk)), RELEASE_FEATURE),
     ];
     Ok(Arc::new(Work {

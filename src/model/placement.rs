@@ -247,6 +247,9 @@ pub struct Row {
     /// A fenced component runs here, or is being removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
+    /// The Application is paused, and the agent does not write its objects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
     /// Its part in the last rollout. Not part of the work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<Turn>,

@@ -45,6 +45,9 @@ pub const RELEASE_FEATURE: &str = "release";
 /// and applies the work only while the hub confirms that it is current.
 pub const FENCED_FEATURE: &str = "fenced";
 
+/// Feature of a work whose Application is paused: the agent writes none of its manifests, and still carries out removals.
+pub const PAUSED_FEATURE: &str = "paused";
+
 /// Blob + patches = the object, whose digest must be `result`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -147,6 +150,11 @@ impl Work {
     /// Whether it has the [`FENCED_FEATURE`].
     pub fn is_fenced(&self) -> bool {
         self.features.iter().any(|feature| feature == FENCED_FEATURE)
+    }
+
+    /// Whether it has the [`PAUSED_FEATURE`].
+    pub fn is_paused(&self) -> bool {
+        self.features.iter().any(|feature| feature == PAUSED_FEATURE)
     }
 
     /// Nothing left to run: once its removals are confirmed it is finished.

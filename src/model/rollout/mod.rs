@@ -12,7 +12,7 @@ pub use self::{
     request::{Action, Answer, Request},
     status::{ClusterProgress, RolloutStatus, WaveStatus},
 };
-use super::{Digest, Timestamp, Uid};
+use super::{Digest, Timestamp, Uid, object::Metadata};
 
 pub mod approval;
 mod policy;
@@ -23,6 +23,13 @@ mod status;
 pub const ORDER_LABEL: &str = "hanse.dev/rollout-order";
 /// On an Application, with the value `true`: nothing of it changes. KubeVela defines it.
 pub const PAUSE_LABEL: &str = "controller.core.oam.dev/pause";
+/// On an Application: edits have no effect until its value changes. KubeVela defines it.
+pub const PUBLISH_ANNOTATION: &str = "app.oam.dev/publishVersion";
+
+/// Whether an Application has the [`PAUSE_LABEL`]. A deletion ends the pause.
+pub fn is_paused(application: &Metadata) -> bool {
+    application.deletion_timestamp.is_none() && application.labels.get(PAUSE_LABEL).is_some_and(|value| value == "true")
+}
 
 /// What a placement stores about rollouts, besides the [`Turn`] of each row. A new leader continues from it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -53,6 +60,9 @@ pub struct RolloutState {
     /// Digest of the last `emergency` that a rollout began with: a reason counts once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emergency: Option<Digest>,
+    /// It was decided while the Application had the [`PAUSE_LABEL`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub paused: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
