@@ -33,7 +33,7 @@ torture: prerequisites ## Kill, stop, cut off and starve real replicas a thousan
 
 sim: prerequisites ## Simulate groups of replicas, and whole federations, under faults for long (SEEDS=…), and print how many and how fast
 	SEEDS=$(or $(SEEDS),100000) cargo test --release --locked -p hanse-replicas -p hanse --lib -- --exact --ignored \
-		--nocapture --test-threads=1 tests::long sim::story::tests::long sim::outage::tests::long
+		--nocapture --test-threads=1 tests::long sim::story::tests::long sim::outage::tests::long sim::rollout::tests::long
 
 check: prerequisites ## The quick loop: everything that needs no control plane
 	cargo test --locked --workspace --lib

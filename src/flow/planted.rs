@@ -42,6 +42,26 @@ pub enum Bug {
     SilenceFences,
     /// A fenced copy counts as stopped when its removal is ordered.
     OrderFences,
+    /// A cluster passes a rollout as soon as it is ready.
+    SoakIgnored,
+    /// A cluster whose pods crash passes.
+    FaultIsHealthy,
+    /// A registry that does not answer is the fault of the revision.
+    RegistryBlamed,
+    /// `maxConcurrent` has no effect.
+    MaxConcurrentIgnored,
+    /// `maxFailures` has no effect.
+    MaxFailuresIgnored,
+    /// `maxAway` has no effect.
+    MaxAwayIgnored,
+    /// A cluster that is cut off gets its turn.
+    SilentGetsTurn,
+    /// A cluster that joins during a rollout gets the candidate.
+    NewClusterGetsCandidate,
+    /// An edit that had to wait never begins.
+    QueuedEditLost,
+    /// Clusters keep a revision that is rolled back.
+    CandidateStays,
 }
 
 thread_local! {

@@ -17,6 +17,8 @@ mod mutant;
 #[cfg(test)]
 mod outage;
 #[cfg(test)]
+mod rollout;
+#[cfg(test)]
 mod script;
 #[cfg(test)]
 mod story;

@@ -10,7 +10,9 @@
 //! cordon NAME | uncordon NAME               label NAME KEY=VALUE
 //! drain NAME | undrain NAME
 //! confirm NAME                              (agrees to the removals that the cluster says are held)
-//! annotate app NAME KEY=VALUE
+//! annotate app NAME KEY=VALUE               set app NAME POINTER YAML
+//! fleet YAML                                (the spec of the FleetPolicy)
+//! request APP pause|resume|abort|skip|retry|rollback
 //! foreign NAME <<yaml … yaml                edit NAME KIND/NAME POINTER JSON | remove NAME KIND/NAME
 //! mark                                      (assert writes counts from here)
 //! assert placement APP eu=12 us=10          assert objects CLUSTER KIND/NAME…   (exactly these are ours)
@@ -18,7 +20,8 @@
 //! assert status APP TEXT                    assert cluster NAME TEXT
 //! assert writes N                           assert gone app NAME
 //! assert made CLUSTER KIND/NAME N           (how often it was made there: a Job runs as often)
-//! assert event APP TEXT
+//! assert event APP TEXT                     assert images DEPLOYMENT IMAGE…     (one for each cluster; `-` for none)
+//! assert rollout APP PHASE TEXT             assert waves APP eu | us ap
 //! status
 //! ```
 //!
@@ -29,7 +32,9 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use serde_json::Value;
 
 use super::{
+    check::IMAGE_POINTER,
     member::Config,
+    story::deployment,
     world::{At, Settings, World},
 };
 use crate::{
@@ -113,6 +118,17 @@ impl Runner {
                 let annotate = |object: &mut Value| object["metadata"]["annotations"][key] = value.into();
                 let found = world.edit_object(&kinds::APPLICATION, "default", name, annotate);
                 found.then_some(()).ok_or("there is no such Application")?;
+            }
+            ["set", "app", name, pointer, value @ ..] => {
+                let mut application =
+                    world.object(&kinds::APPLICATION, "default", name).ok_or("there is no such Application")?;
+                crate::model::pointer::set(&mut application, pointer, yaml(&value.join(" "))?);
+                world.put_application(&application)?;
+            }
+            ["fleet", spec @ ..] => world.put_fleet_policy(&yaml(&spec.join(" "))?),
+            ["request", name, action] => {
+                let action = serde_json::from_value((*action).into()).map_err(|error| error.to_string())?;
+                world.request_of_rollout(name, action);
             }
             ["delete", "app", name] => {
                 let found = world.delete_object(&kinds::APPLICATION, "default", name);
@@ -311,6 +327,25 @@ fn assert_fact(world: &World, marked: u64, fact: &[&str]) -> Result<(), String> 
                 events.map(|event| format!("{}: {}", word(&event["reason"]), word(&event["message"]))).collect();
             contains(&told.join("\n"), &text.join(" "))
         }
+        ["images", name, expected @ ..] => {
+            let live =
+                Vec::from_iter(world.sites().iter().map(|site| site.member.get(&deployment(name)).unwrap_or_default()));
+            let images = live.iter().map(|live| live.pointer(IMAGE_POINTER).and_then(Value::as_str).unwrap_or("-"));
+            equal(&expected.to_vec(), &images.collect())
+        }
+        ["rollout", application, phase, text @ ..] => {
+            let rollout = world.rollout(application);
+            equal(&Value::from(*phase), &serde_json::json!(rollout.phase))?;
+            contains(&rollout.message, &text.join(" "))
+        }
+        ["waves", application, expected @ ..] => {
+            let waves = world.rollout(application).waves.into_iter().map(|wave| {
+                let mut names = Vec::from_iter(wave.clusters.into_iter().map(|cluster| cluster.name));
+                names.sort();
+                names.join(" ")
+            });
+            equal(&expected.join(" "), &Vec::from_iter(waves).join(" | "))
+        }
         ["made", cluster, object, count] => {
             equal(&count.to_string(), &member(cluster)?.made(&reference(object)?).to_string())
         }
@@ -391,8 +426,10 @@ mod tests {
         ($($name:ident)*) => {$(
             #[test]
             fn $name() {
-                if let Err(why) = run(include_str!(concat!("../../testdata/", stringify!($name), ".txt"))) {
-                    panic!("testdata/{}.txt {why}", stringify!($name));
+                // Read when the test runs, so that an edit of a script needs no build.
+                let path = concat!("testdata/", stringify!($name), ".txt");
+                if let Err(why) = run(&std::fs::read_to_string(path).expect(path)) {
+                    panic!("{path} {why}");
                 }
             }
         )*};
@@ -431,6 +468,10 @@ mod tests {
         an_object_moves_to_another_component
         names_that_change_in_a_hurry
         what_a_component_is_called_matters_to_nothing_else
+        no_edit_reaches_all_clusters_at_once
+        waves_follow_the_policy
+        users_steer_a_rollout
+        a_rollout_passes_clusters_that_cannot_test_it
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     flow::planted::plant,
     kinds::{self, application::REBALANCE_ANNOTATION},
-    model::{GroupVersionKind, NodeFacts, ObjectName, ObjectRef, cluster::REGION_LABEL},
+    model::{GroupVersionKind, NodeFacts, ObjectName, ObjectRef, cluster::REGION_LABEL, rollout::RolloutType},
 };
 
 const NAMES: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
@@ -36,10 +36,15 @@ pub struct Story {
     nodes: u64,
     /// A cluster is lost for a long time.
     loses: bool,
+    edits: RolloutType,
 }
 
 /// Tells the story of a seed to its end, or to the first broken rule.
-pub fn tell(seed: u64, mutant: Option<Mutant>, verbose: bool) -> World {
+pub fn tell(seed: u64, verbose: bool) -> World {
+    tell_with(seed, RolloutType::Progressive, None, verbose)
+}
+
+fn tell_with(seed: u64, edits: RolloutType, mutant: Option<Mutant>, verbose: bool) -> World {
     let mishaps = if seed.is_multiple_of(3) { 0 } else { 15 };
     let replicas = if seed.is_multiple_of(4) { 1 } else { 3 };
     let _planted = mutant.and_then(Mutant::decision).map(plant);
@@ -48,8 +53,8 @@ pub fn tell(seed: u64, mutant: Option<Mutant>, verbose: bool) -> World {
     let ranked = seed % 3 == 1;
     let applications = if seed.is_multiple_of(5) { APPLICATIONS.len() } else { 4 };
     // No planted bug needs it to be found.
-    let loses = mutant.is_none() && (seed % 4 == 2 || seed % 8 == 1);
-    let mut story = Story { strict: world.check.divided_only, applications, ranked, world, nodes: 0, loses };
+    let loses = edits == RolloutType::Progressive && (seed % 4 == 2 || seed % 8 == 1);
+    let mut story = Story { strict: world.check.divided_only, applications, ranked, world, nodes: 0, loses, edits };
     story.begin();
     // By chance alone, one story in a hundred has an Application that meets an object of another owner.
     if seed % 100 >= 95 {
@@ -80,6 +85,9 @@ impl Story {
         }
         if self.ranked {
             CLASSES.iter().for_each(|(_, class, value)| self.world.put_priority_class(class, *value));
+        }
+        if self.edits == RolloutType::Progressive {
+            self.world.put_fleet_policy(&json!({"rollout": {"soak": "2s", "failAfter": "5s"}}));
         }
         self.pass(5_000);
     }
@@ -347,6 +355,7 @@ impl Story {
         } else if chance.happens(600) {
             policies.push(json!({"name": "where", "type": "topology", "properties": named(chance)}));
         }
+        policies.push(json!({"name": "edits", "type": "rollout", "properties": {"type": self.edits}}));
         json!({
             "apiVersion": "core.oam.dev/v1beta1", "kind": "Application",
             "metadata": {"name": name, "namespace": "default"},
@@ -391,7 +400,7 @@ mod tests {
     fn no_seed_breaks_a_rule(shard: u64) {
         let seeds = (1..=number("HANSE_SEEDS").unwrap_or(SEEDS)).filter(|seed| seed % SHARDS == shard);
         let failures = seeds.filter_map(|seed| {
-            let world = tell(seed, None, false);
+            let world = tell(seed, false);
             (!world.check.violations.is_empty()).then(|| (seed, complain(seed, &world)))
         });
         let failures = failures.collect::<Vec<_>>();
@@ -419,7 +428,7 @@ mod tests {
         let part = |core: u64| {
             let (mut simulated_ms, mut broken) = (0, Vec::new());
             for seed in (SEEDS + 1..=SEEDS + count).filter(|seed| seed % cores == core) {
-                let world = tell(seed, None, false);
+                let world = tell(seed, false);
                 simulated_ms += world.now_ms();
                 if !world.check.violations.is_empty() {
                     broken.push(complain(seed, &world));
@@ -449,7 +458,7 @@ mod tests {
     #[test]
     fn equal_seeds_give_equal_traces() {
         let lines = [1, 2].map(|seed| {
-            let (one, other) = (tell(seed, None, true), tell(seed, None, true));
+            let (one, other) = (tell(seed, true), tell(seed, true));
             let differs = one.trace.lines.iter().zip(&other.trace.lines).find(|(a, b)| a != b);
             assert_eq!(differs, None, "seed {seed}");
             assert_eq!((one.trace.lines.len(), one.trace.steps), (other.trace.lines.len(), other.trace.steps));
@@ -463,9 +472,9 @@ mod tests {
     #[test]
     fn every_planted_bug_is_found() {
         let next = AtomicUsize::new(0);
-        let breaks = |seed, mutant| !tell(seed, mutant, false).check.violations.is_empty();
-        // Without a bug the first seeds are clean: `no_seed_breaks_a_rule`.
-        let finds = |seed, mutant| breaks(seed, Some(mutant)) && (seed <= SEEDS || !breaks(seed, None));
+        // None of these bugs is about rollouts.
+        let breaks = |seed, mutant| !tell_with(seed, RolloutType::AllAtOnce, mutant, false).check.violations.is_empty();
+        let finds = |seed, mutant| breaks(seed, Some(mutant)) && !breaks(seed, None);
         let search = || {
             let mut missed = Vec::new();
             while let Some((mutant, seeds)) = Mutant::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -488,7 +497,7 @@ mod tests {
     #[test]
     fn replay() {
         let Some(seed) = number("HANSE_SEED") else { return };
-        let world = tell(seed, None, true);
+        let world = tell(seed, true);
         println!("{}", world.trace.lines.join("\n"));
         assert!(world.check.violations.is_empty(), "{}", complain(seed, &world));
     }

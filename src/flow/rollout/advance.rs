@@ -18,6 +18,7 @@ use crate::{
         rollout::{Amount, Phase, Rollout, RolloutPolicy, Turn, TurnState, WavePolicy},
         text::counted,
     },
+    planted::{Bug, is_planted},
     rollup::first_of,
 };
 
@@ -133,7 +134,7 @@ impl<'a> Run<'a> {
         let is_hopeless = !self.is_proven() && self.count(|turn| turn.state.is_in_flight()) == 0;
         let Some(first) = self.members.iter().find(|member| is_failed(&member.turn)) else { return Ok(()) };
         if is_hopeless
-            || in_all.is_some_and(|budget| exceeds(budget, None))
+            || in_all.is_some_and(|budget| exceeds(budget, None) && !is_planted(Bug::MaxFailuresIgnored))
             || (0..self.rollout.waves.len()).any(in_wave)
         {
             let what = first.turn.message.split(": ").next().unwrap_or_default();
@@ -236,7 +237,10 @@ impl<'a> Run<'a> {
         };
         let all = self.members.len();
         let budget = self.policy.max_away.as_ref().and_then(|budget| budget.of(all)).unwrap_or(all / 2);
-        match self.words(is_passed_over).filter(|_| self.count(is_passed_over) > budget) {
+        match self
+            .words(is_passed_over)
+            .filter(|_| self.count(is_passed_over) > budget && !is_planted(Bug::MaxAwayIgnored))
+        {
             Some(words) => {
                 waits(Phase::Blocked, format!("more clusters than maxAway ({budget}) cannot test it; {words}"))
             }
@@ -292,7 +296,9 @@ impl<'a> Run<'a> {
         let size = self.count(|turn| turn.wave == wave);
         let limit = self.wave_policy(wave).and_then(|wave| wave.max_concurrent.as_ref());
         let limit = limit.or(self.policy.max_concurrent.as_ref()).and_then(|limit| limit.of(size));
-        let limit = limit.filter(|_| !self.is_skipped(wave)).map_or(usize::MAX, |limit| limit.max(1));
+        let limit = limit
+            .filter(|_| !self.is_skipped(wave) && !is_planted(Bug::MaxConcurrentIgnored))
+            .map_or(usize::MAX, |limit| limit.max(1));
         let mut free = limit.saturating_sub(self.count(|turn| turn.state.is_in_flight() && !turn.passed));
         let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave)).unwrap_or(usize::MAX);
         let (mut begins, mut outcome) = (self.count(|turn| turn.granted) == 0, Ok(()));

@@ -1,12 +1,15 @@
 //! What a report says about the revision of a cluster, and how the cluster's turn follows from that over time.
 
-use crate::model::{
-    Report, Timestamp,
-    placement::Row,
-    report::{ComponentReport, Fault, Health, ObjectState, is_transient},
-    rollout::{Turn, TurnState},
-    run::RunState,
-    text::cut,
+use crate::{
+    model::{
+        Report, Timestamp,
+        placement::Row,
+        report::{ComponentReport, Fault, Health, ObjectState, is_transient},
+        rollout::{Turn, TurnState},
+        run::RunState,
+        text::cut,
+    },
+    planted::{Bug, is_planted},
 };
 
 /// Of the member's words in a turn.
@@ -61,6 +64,7 @@ fn blame(fault: Fault) -> Result<&'static str, TurnState> {
         Fault::Failed => Ok("workload failed"),
         Fault::Deadline => Ok("progress deadline exceeded"),
         Fault::NoNode => Err(TurnState::Unsuitable),
+        Fault::Registry if is_planted(Bug::RegistryBlamed) => Ok("image not found"),
         Fault::Registry => Err(TurnState::Blocked),
     }
 }
@@ -149,6 +153,9 @@ pub fn enter(turn: &mut Turn, now: Timestamp, state: TurnState, message: String)
 /// Brings a turn up to date. Returns when time alone changes it next.
 pub fn follow(turn: &mut Turn, seen: Observation, times: Times) -> Option<Timestamp> {
     let Observation { now, heard, verdict, restarts, excuse } = seen;
+    if is_planted(Bug::FaultIsHealthy) {
+        return soak(turn, (now, heard), times);
+    }
     let stamp = Timestamp::from_seconds(now.seconds());
     let has_restarted = restarts.is_some_and(|restarts| restarts > turn.restarts);
     turn.restarts = restarts.unwrap_or(turn.restarts);
@@ -205,6 +212,7 @@ pub fn follow(turn: &mut Turn, seen: Observation, times: Times) -> Option<Timest
 
 fn soak(turn: &mut Turn, (now, heard): (Timestamp, Timestamp), times: Times) -> Option<Timestamp> {
     let needed = match (turn.passed, turn.troubled) {
+        _ if is_planted(Bug::SoakIgnored) => 0,
         (false, _) => times.soak,
         (true, Some(_)) => times.soak.min(times.fail_after),
         (true, None) => 0,

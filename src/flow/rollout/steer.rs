@@ -20,6 +20,7 @@ use crate::{
             TurnState, Withheld, short,
         },
     },
+    planted::{Bug, is_planted},
     schedule::Turns,
 };
 
@@ -85,7 +86,8 @@ impl<'a> Steering<'a> {
             }
             return newest.clone_into(&mut self.stable);
         }
-        if self.goes_back || self.rejection(newest).is_some() {
+        let is_lost = is_planted(Bug::QueuedEditLost) && self.state.withheld == Some(Withheld::Queued);
+        if is_lost || self.goes_back || self.rejection(newest).is_some() {
             return;
         }
         if self.is_at_once() {
@@ -244,6 +246,10 @@ impl<'a> Steering<'a> {
 
     /// The revision to place, and the clusters that may take it.
     fn turns(&self) -> (&str, Option<Turns>) {
+        if is_planted(Bug::CandidateStays) && !self.state.rejected.is_empty() {
+            let keeps = self.rows().map(|row| (row.cluster.clone(), row.revision.clone())).collect();
+            return (&self.stable, Some(Turns { keeps, ..Turns::default() }));
+        }
         let Some(rollout) = self.state.active() else { return (&self.stable, None) };
         let is_granted = |row: &Row| self.progress.get(&row.cluster).map(|turn| turn.granted);
         let has_begun = rollout.phase.is_under_way() && self.progress.values().any(|turn| turn.granted);
@@ -254,7 +260,7 @@ impl<'a> Steering<'a> {
         let turns = Turns {
             takes: takes.into_iter().map(|row| row.cluster.clone()).collect(),
             keeps: waits.into_iter().map(|row| (row.cluster.clone(), row.revision.clone())).collect(),
-            stable: has_begun.then(|| self.stable.clone()),
+            stable: (has_begun && !is_planted(Bug::NewClusterGetsCandidate)).then(|| self.stable.clone()),
             spares_candidates: false,
         };
         (placed, Some(turns))

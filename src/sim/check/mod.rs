@@ -119,7 +119,11 @@ struct Shape {
     replicas: Option<u32>,
     /// Of one pod.
     requests: Option<Resources>,
+    image: Option<String>,
 }
+
+/// Of the first container of a workload.
+pub const IMAGE_POINTER: &str = "/spec/template/spec/containers/0/image";
 
 /// A person's word explains what happens within this time.
 pub const INTENT_MS: u64 = 60_000;
@@ -216,6 +220,15 @@ impl Checker {
     pub fn placement(&self, application: &str) -> BTreeMap<Uid, u32> {
         let works = self.works.values().filter(|work| work.application.name == application && !work.is_removal());
         works.map(|work| (work.cluster.clone(), work.manifests.iter().map(|m| self.replicas(m)).sum())).collect()
+    }
+
+    /// Component, image and replicas of each workload that is decided for a cluster.
+    pub fn images(&self, cluster: &Uid) -> impl Iterator<Item = (&str, &str, u32)> {
+        let works = self.works.values().filter(move |work| work.cluster == *cluster);
+        works.flat_map(|work| &work.manifests).filter_map(|manifest| {
+            let image = self.shapes.get(&manifest.result)?.image.as_deref()?;
+            Some((manifest.component.as_str(), image, self.replicas(manifest)))
+        })
     }
 
     pub fn works(&self) -> &BTreeMap<(Uid, Uid), Arc<Work>> {

@@ -22,21 +22,37 @@ impl Checker {
 /// Rule 12: a status says of every component and cluster that it is placed there, or why not.
 pub(super) fn unexplained<'c>(application: &Value, clusters: impl Iterator<Item = &'c str>) -> Vec<String> {
     let placement = &application["status"]["placement"];
+    let lines = || ["rows", "refusals"].iter().flat_map(|list| placement[list].as_array().into_iter().flatten());
     let told = |cluster: &str, component: &Value| {
-        let lines = ["rows", "refusals"].iter().flat_map(|list| placement[list].as_array().into_iter().flatten());
         let explains = |line: &&Value| line["reason"].as_str().is_some_and(|reason| !reason.is_empty());
         let is_about = |line: &Value| {
             let clusters = line["clusters"].as_array().into_iter().flatten().chain([&line["cluster"]]);
             line["component"] == *component
                 && clusters.into_iter().any(|known| *known == *cluster || *known == OTHER_CLUSTERS)
         };
-        lines.filter(explains).any(is_about)
+        lines().filter(explains).any(is_about)
     };
     let components = application["spec"]["components"].as_array().into_iter().flatten();
-    let names: Vec<&Value> = components.map(|component| &component["name"]).collect();
+    let mut names: Vec<&Value> = components.map(|component| &component["name"]).collect();
+    if is_withheld(&application["status"]) {
+        // Lines about another revision than the placed one name it.
+        let placed = lines().filter(|line| line.get("revision").is_none());
+        names = placed.map(|line| &line["component"]).filter(|name| names.contains(name)).collect();
+    }
     let pairs = clusters.flat_map(|cluster| names.iter().map(move |name| (cluster, *name)));
     let untold = pairs.filter(|(cluster, name)| !told(cluster, name));
     untold.map(|(cluster, name)| format!("nothing says why {cluster} got nothing of {name}: {placement}")).collect()
+}
+
+/// Whether a status says that no cluster has the newest revision because of a rollout. That is the reason for all components
+/// that only this revision has.
+fn is_withheld(status: &Value) -> bool {
+    let (rollout, newest) = (&status["rollout"], &status["latestRevision"]["name"]);
+    let waves = rollout["waves"].as_array().into_iter().flatten();
+    let mut states = waves.flat_map(|wave| wave["counts"].as_object().into_iter().flatten());
+    let has_begun = states.any(|(state, _)| state != "Pending" && state != "Away");
+    let is_candidate = rollout["revision"] == *newest && has_begun && rollout["phase"] != "RolledBack";
+    rollout.is_object() && rollout["stable"] != *newest && !is_candidate
 }
 
 /// Whether a status tells of a decision about what is asked for now.

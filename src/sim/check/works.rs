@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{Checker, Shape, is_owned};
+use super::{Checker, IMAGE_POINTER, Shape, is_owned};
 use crate::{
     hub::slices::Slices,
     model::{Work, pointer, work::holds_data},
@@ -60,7 +60,8 @@ impl Checker {
             }
             let replicas = object.pointer("/spec/replicas").and_then(Value::as_u64).map(|count| count as u32);
             let requests = object.pointer("/spec/template").map(template_requests);
-            self.shapes.insert(manifest.result, Shape { replicas, requests });
+            let image = object.pointer(IMAGE_POINTER).and_then(Value::as_str).map(str::to_owned);
+            self.shapes.insert(manifest.result, Shape { replicas, requests, image });
         }
     }
 

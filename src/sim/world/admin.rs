@@ -10,7 +10,11 @@ use crate::{
         self, Kind, Origin,
         metadata::{keep_deletion, mark_deleted},
     },
-    model::Uid,
+    model::{
+        Uid,
+        failover::FLEET_POLICY_NAME,
+        rollout::{Action, Request, RolloutStatus, request::REQUEST_ANNOTATION},
+    },
     sim::member::{Config, Member},
     store::{Operation, object},
 };
@@ -61,6 +65,28 @@ impl World {
             "apiVersion": kind.gvk.api_version(), "kind": "PriorityClass", "metadata": {"name": name}, "value": value,
         });
         self.store_object(kind, "", name, |world| Some(world.prepare(kind, "", name, class.clone(), None, None)));
+    }
+
+    pub fn put_fleet_policy(&mut self, spec: &Value) {
+        let (kind, name) = (&kinds::FLEET_POLICY, FLEET_POLICY_NAME);
+        let policy = json!({"apiVersion": kind.gvk.api_version(), "kind": "FleetPolicy", "metadata": {"name": name}, "spec": spec});
+        self.store_object(kind, "", name, |world| Some(world.prepare(kind, "", name, policy.clone(), None, None)));
+    }
+
+    /// `status.rollout` of an Application in the namespace `default`.
+    pub fn rollout(&self, name: &str) -> RolloutStatus {
+        let mut application = self.object(&kinds::APPLICATION, "default", name).unwrap_or_default();
+        serde_json::from_value(application["status"]["rollout"].take()).unwrap_or_default()
+    }
+
+    /// As `hanse rollout` and `hanse rollback` ask.
+    pub fn request_of_rollout(&mut self, name: &str, action: Action) {
+        let RolloutStatus { number, wave, .. } = self.rollout(name);
+        let id = self.number().to_string();
+        let request = json!(Request { id, action, seen: Some((number, wave)), to: None, discard_data: false });
+        self.edit_object(&kinds::APPLICATION, "default", name, |application| {
+            application["metadata"]["annotations"][REQUEST_ANNOTATION] = request.to_string().into();
+        });
     }
 
     /// Creates or replaces an Application, as the API does; its faults where it is not admitted.

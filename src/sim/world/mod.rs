@@ -286,10 +286,14 @@ impl World {
         world
     }
 
+    /// A replica that has taken the lead.
+    pub fn leader(&self) -> Option<ReplicaId> {
+        self.hubs.iter().find(|(_, hub)| hub.lead.as_ref().is_some_and(lead::Lead::is_open)).map(|(id, _)| *id)
+    }
+
     fn wait_for_a_leader(&mut self) {
-        let leads = |world: &Self| world.hubs.values().any(|hub| hub.lead.as_ref().is_some_and(lead::Lead::is_open));
         for _ in 0..100 {
-            if leads(self) {
+            if self.leader().is_some() {
                 return self.run_for(1_000);
             }
             self.run_for(100);

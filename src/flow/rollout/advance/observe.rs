@@ -12,6 +12,7 @@ use crate::{
         placement::{Row, Why},
         rollout::{Phase, Rollout, RolloutPolicy, Turn, TurnState},
     },
+    planted::{Bug, is_planted},
     rollout::{
         Facts,
         content::Difference,
@@ -111,7 +112,9 @@ impl<'a> Run<'a> {
                 (TurnState::Skipped, String::new())
             }
             _ if turn.state == TurnState::Failed || is_catching_up && turn.passed => return None,
-            _ if member.cluster.silent => (TurnState::Away, "the cluster is not ready".into()),
+            _ if member.cluster.silent && !is_planted(Bug::SilentGetsTurn) => {
+                (TurnState::Away, "the cluster is not ready".into())
+            }
             _ if !turn.granted => (TurnState::Pending, String::new()),
             _ if !member.has_candidate => (TurnState::NoRoom, self.why_kept(row)),
             // This leader has not heard it yet, so the stored report may be outdated.
