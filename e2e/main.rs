@@ -45,6 +45,7 @@ mod scenarios_outage;
 mod scenarios_placement;
 mod scenarios_plugins;
 mod scenarios_priority;
+mod scenarios_rollout;
 mod scenarios_survival;
 mod scenarios_why;
 mod smoke;

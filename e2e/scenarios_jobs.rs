@@ -11,7 +11,7 @@ use crate::wait;
 
 const NAMESPACE: &str = "run-once";
 
-fn job(name: &str, image: &str, time_to_live: Option<u32>) -> Value {
+pub fn job(name: &str, image: &str, time_to_live: Option<u32>) -> Value {
     let container = json!({ "name": "main", "image": image });
     let mut spec = json!({ "template": { "spec": { "restartPolicy": "Never", "containers": [container] } } });
     if let Some(seconds) = time_to_live {
@@ -44,12 +44,12 @@ fn release(jobs: Vec<Value>, value: &str, replicas: u32) -> Value {
 }
 
 /// How many Jobs of this name have begun a pod, whatever has become of them.
-fn runs(members: &[&Member], name: &str) -> usize {
+pub fn runs(members: &[&Member], namespace: &str, name: &str) -> usize {
     let selector =
         format!("--field-selector=involvedObject.kind=Job,involvedObject.name={name},reason=SuccessfulCreate");
     let uids = |member: &&Member| {
         let path = "--output=jsonpath={.items[*].involvedObject.uid}";
-        let found = member.kubectl().namespace(NAMESPACE).args(["get", "events", &selector, path]).ok();
+        let found = member.kubectl().namespace(namespace).args(["get", "events", &selector, path]).ok();
         found.split_whitespace().map(str::to_owned).collect::<BTreeSet<_>>()
     };
     members.iter().flat_map(uids).collect::<BTreeSet<_>>().len()
@@ -59,7 +59,7 @@ fn runs(members: &[&Member], name: &str) -> usize {
 #[track_caller]
 fn wait_for_runs(members: &[&Member], count: usize) {
     wait::until(&format!("{count} runs of each Job"), SOON, || {
-        let found = ["pay", "migrate"].map(|name| runs(members, name));
+        let found = ["pay", "migrate"].map(|name| runs(members, NAMESPACE, name));
         if found == [count; 2] { Ok(()) } else { Err(format!("{found:?}")) }
     });
 }
