@@ -12,6 +12,7 @@ pub mod cron;
 pub mod diff;
 pub mod eligibility;
 pub mod failover;
+pub mod history;
 pub mod observe;
 pub mod planted;
 pub mod render;

@@ -173,7 +173,7 @@ impl Hub {
             hub: uid.clone(),
             resume_key: identity::resume_key(&config.dir.join("pki/resume.key"))?,
             store: store.clone(),
-            slices,
+            slices: slices.clone(),
             post: post.clone(),
             urls: urls.clone(),
             stop: stop.clone(),
@@ -186,7 +186,7 @@ impl Hub {
             views,
             group: replica.as_ref().map(|running| running.view.clone() as _),
             questions: Some(questions),
-            overlays: overlays(&beats, survivals, replica.as_deref()),
+            overlays: overlays(&beats, slices, survivals, replica.as_deref()),
             admissions: [
                 (kinds::APPLICATION.gvk.clone(), Admit { faults: flow::admit::admit, warnings: flow::admit::warnings }),
                 (
@@ -343,12 +343,14 @@ fn views(slices: &Slices) -> BTreeMap<GroupVersionKind, Arc<dyn View>> {
 
 fn overlays(
     beats: &Beats,
+    slices: Slices,
     survivals: Survivals,
     replica: Option<&replica::Running>,
 ) -> BTreeMap<GroupVersionKind, Arc<dyn Overlay>> {
     let mut overlays: BTreeMap<_, Arc<dyn Overlay>> = BTreeMap::new();
     overlays.insert(kinds::CLUSTER.gvk.clone(), Arc::new(beats.clone()));
     overlays.insert(kinds::APPLICATION.gvk.clone(), Arc::new(survivals));
+    overlays.insert(kinds::APPLICATION_REVISION.gvk.clone(), Arc::new(api::RevisionStatuses(slices)));
     if let Some(running) = replica {
         overlays.insert(kinds::REPLICA.gvk.clone(), running.view.clone());
     }

@@ -6,14 +6,21 @@ use serde_json::Value;
 
 use super::{
     Backing, Column, ColumnType, Hooks, Kind, NameRule, OWN_PREFIX, Origin, Scope, Status, Verb, age,
-    cluster::sign_requests, metadata, name, oam, rollout, schema::Schema, strict::Finding, text_at,
+    cluster::{sign_requests, text_column},
+    metadata, name, oam, rollout,
+    schema::Schema,
+    strict::Finding,
+    text_at,
 };
 use crate::model::{
     Digest, FieldError, GroupVersionKind,
     cluster::AWAITING_CONFIRMATION,
     failover::FailoverRequest,
     object::{FieldErrorKind::Invalid, Metadata},
-    rollout::request::{REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION},
+    rollout::{
+        Phase,
+        request::{REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION},
+    },
     text::cut,
 };
 
@@ -156,7 +163,7 @@ pub fn application_revision() -> Kind {
                                               objects.",
                 ),
             ),
-            ("status", Schema::free_form()),
+            ("status", Schema::free_form().describe("State, clusters, author and source. Not in lists and watches.")),
         ])
         .describe("An immutable snapshot of an Application and its rendered objects."),
         columns: vec![
@@ -171,6 +178,16 @@ pub fn application_revision() -> Kind {
                     name => name,
                 },
             },
+            text_column("State", 0, "Serving, RollingOut, Queued, Rejected or Superseded.", |revision| {
+                text_at(revision, "/status/state")
+            }),
+            Column {
+                name: "Clusters",
+                type_: ColumnType::Integer,
+                description: "Number of clusters that are to run the revision.",
+                priority: 0,
+                cell: |revision| revision["status"]["clusters"].as_array().map(Vec::len).into(),
+            },
             Column {
                 name: "Spec",
                 type_: ColumnType::String,
@@ -182,6 +199,9 @@ pub fn application_revision() -> Kind {
                 },
             },
             age(),
+            text_column("Message", 0, "Why the revision is rejected, or what it waits for.", |revision| {
+                revision["status"]["message"].clone()
+            }),
         ],
         selectable: vec![],
         name: NameRule::Subdomain,
@@ -196,10 +216,31 @@ pub fn application_revision() -> Kind {
 fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) -> Vec<Finding> {
     oam::drop_tracker_finalizer(new);
     let ended = end_confirmation(new);
+    let ignored = ignore_copied_request(new, old);
     sign(new, old, origin);
     sign_requests(new, old, origin, &FailoverRequest::ALL.map(FailoverRequest::annotations));
     sign_requests(new, old, origin, &[(REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION)]);
-    ended.into_iter().collect()
+    ended.into_iter().chain(ignored).collect()
+}
+
+/// A manifest that was exported with a rollout request must not repeat the request when it is applied. It has the author of
+/// the request, which only the hub writes. Returns a warning.
+fn ignore_copied_request(new: &mut Value, old: Option<&Value>) -> Option<Finding> {
+    let stored = old.and_then(|old| old["metadata"]["annotations"].get(REQUEST_ANNOTATION));
+    let annotations = new.pointer_mut("/metadata/annotations")?.as_object_mut()?;
+    let applied = annotations.get(LAST_APPLIED_ANNOTATION).and_then(Value::as_str).unwrap_or_default();
+    // A patch that replaces a stored request inherits the author of that one.
+    let is_copied = annotations.contains_key(REQUEST_AUTHOR_ANNOTATION)
+        && (stored.is_none() || applied.contains(REQUEST_AUTHOR_ANNOTATION));
+    if !is_copied || Some(annotations.get(REQUEST_ANNOTATION)?) == stored {
+        return None;
+    }
+    annotations.remove(REQUEST_ANNOTATION);
+    annotations.extend(stored.map(|request| (REQUEST_ANNOTATION.to_owned(), request.clone())));
+    Some(Finding::new(format!(
+        "metadata.annotations[{REQUEST_ANNOTATION}]: ignored, because it is a copy of an earlier request; remove it and \
+         {REQUEST_AUTHOR_ANNOTATION} from the manifest"
+    )))
 }
 
 /// Notes the request that last changed what is rendered.
@@ -546,6 +587,9 @@ const MESSAGE_MAX: usize = 300;
 /// is not met.
 fn message(app: &Value) -> Value {
     let service = services(app).find(|service| service["healthy"] == false && service["message"] != "");
+    // The condition of a rollout names the wave and the cluster too.
+    let phase = serde_json::from_value::<Phase>(app["status"]["rollout"]["phase"].clone());
+    let service = service.filter(|_| !phase.is_ok_and(|phase| phase.is_under_way() || phase == Phase::RolledBack));
     let condition = |type_: &str, status: &str| {
         let mut conditions = app["status"]["conditions"].as_array().into_iter().flatten();
         conditions.find(|condition| condition["type"] == *type_ && condition["status"] == *status)
@@ -581,6 +625,21 @@ mod tests {
         assert_eq!(shown(json!([held]), sick), "removal from eu waits; Ready:0/1");
         let long = shown(json!([condition("Ready", "False", &"ä".repeat(1000))]), json!([]));
         assert!(long.as_str().is_some_and(|text| text.ends_with("ä…") && text.chars().count() == MESSAGE_MAX + 1));
+    }
+
+    #[test]
+    fn an_exported_manifest_does_not_repeat_a_request() {
+        let written = |annotations: Value, old: &Value| {
+            let mut new = json!({"metadata": {"annotations": annotations}, "spec": {}});
+            prepare(&mut new, Some(&json!({"metadata": {"annotations": old}})), &Origin::default());
+            new["metadata"]["annotations"].take()
+        };
+        let mut exported = written(json!({REQUEST_ANNOTATION: "1"}), &Value::Null);
+        assert_eq!(written(exported.clone(), &exported)[REQUEST_ANNOTATION], "1");
+        assert_eq!(written(exported.clone(), &Value::Null)[REQUEST_ANNOTATION], Value::Null);
+        let next = written(json!({REQUEST_ANNOTATION: "2", REQUEST_AUTHOR_ANNOTATION: ""}), &exported);
+        exported[LAST_APPLIED_ANNOTATION] = exported.to_string().into();
+        assert_eq!(written(exported, &next)[REQUEST_ANNOTATION], "2");
     }
 
     #[test]

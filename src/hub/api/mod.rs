@@ -23,6 +23,7 @@ mod query;
 mod questions;
 mod read;
 mod reviews;
+mod revisions;
 mod selector;
 mod serve;
 mod status;
@@ -37,11 +38,11 @@ use axum::Router;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-pub use self::views::Decisions;
 use self::{
     lane::Lane,
     ports::{Admit, Clusters, Group, Overlay, View},
 };
+pub use self::{revisions::RevisionStatuses, views::Decisions};
 use super::{
     auth::{Audit, Tokens},
     desk::Questions,

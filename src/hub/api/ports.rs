@@ -36,6 +36,9 @@ pub struct Derived {
 pub trait Overlay: Send + Sync {
     /// Changes an object that is about to be answered.
     fn apply(&self, cluster: &Uid, object: &mut Value);
+
+    /// Adds what costs too much for every row of a table. Called after `apply`, for a single object.
+    fn add_details(&self, _object: &mut Value) {}
 }
 
 /// The replicas of the hub, as this one sees them. Sync, and of what is in memory: it has to answer when nothing else does.

@@ -33,6 +33,9 @@ pub async fn get(api: &Api, target: &Target, query: &Query, form: Form) -> Resul
         Backing::View | Backing::Review(_) => viewed(api, target)?,
     };
     api.overlay(target.kind, &mut value);
+    if let Some(overlay) = api.overlays.get(&target.kind.gvk) {
+        overlay.add_details(&mut value);
+    }
     Ok(respond(api, target.kind, StatusCode::OK, form, query.include_object()?, value))
 }
 

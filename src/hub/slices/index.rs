@@ -25,9 +25,9 @@ pub struct Index {
     pub revision: Revision,
     pub blobs: Blobs,
     pub works: BTreeMap<Uid, BTreeMap<Uid, Entry>>,
-    placements: Placements,
+    pub placements: Placements,
     /// Application → name of the revision.
-    snapshots: BTreeMap<Uid, BTreeMap<String, Arc<Snapshot>>>,
+    pub snapshots: BTreeMap<Uid, BTreeMap<String, Arc<Snapshot>>>,
     snapshot_keys: BTreeMap<Key, (Uid, String)>,
     reports: BTreeMap<(Uid, Uid), Arc<Report>>,
     /// Where each Application has works, to find those that went.

@@ -107,6 +107,21 @@ impl Slices {
         (index.revision, stored.filter(wanted).collect())
     }
 
+    /// The placement of an Application, and the names of its revisions, the newest first.
+    pub fn history(&self, application: &Uid) -> (Option<Arc<Placement>>, Vec<String>) {
+        let index = self.0.index.read();
+        let mut revisions: Vec<_> = index.snapshots.get(application).into_iter().flatten().collect();
+        revisions.sort_by_key(|(_, revision)| revision.number);
+        let placement = index.placements.get(application).map(|stored| stored.placement.clone());
+        (placement, revisions.into_iter().rev().map(|(name, _)| name.clone()).collect())
+    }
+
+    /// An Application as of one of its revisions, as JSON. It may hold values of Secrets.
+    pub fn source(&self, application: &Uid, revision: &str) -> Option<Bytes> {
+        let index = self.0.index.read();
+        index.blobs.get(&index.snapshots.get(application)?.get(revision)?.application_blob)
+    }
+
     /// Wakes on each change of the cluster's slice; the value is the store revision of that change.
     pub fn subscribe(&self, cluster: &Uid) -> watch::Receiver<Revision> {
         self.0.changed.write().entry(cluster.clone()).or_default().subscribe()
