@@ -90,7 +90,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Output::Table => told::account(&told),
     };
     writeln!(std::io::stdout(), "{text}")?;
-    Ok(told::code(told.unplaced.is_empty()))
+    Ok(told::code(told.unplaced.is_empty() && !told.is_rejected()))
 }
 
 /// The one Application of a file.

@@ -4,12 +4,20 @@ use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
 
-use crate::flow::{
-    rollup::awaiting_confirmation,
-    whatif::{
-        Hint,
-        account::{Account, Chosen, Leaving, Refused},
-        drill::{Affected, Drill, Need},
+use crate::{
+    flow::{
+        rollout::{Forecast, PlannedWave},
+        rollup::awaiting_confirmation,
+        whatif::{
+            Hint,
+            account::{Account, Chosen, Leaving, Refused},
+            drill::{Affected, Drill, Need},
+        },
+    },
+    model::{
+        rollout::{Comparison, MetricGate, short},
+        text::named,
+        time::human_duration,
     },
 };
 
@@ -48,11 +56,45 @@ pub fn account(told: &Account) -> String {
     }
     notes.extend(told.victims.iter().map(leaving));
     notes.extend(told.hints.iter().map(hint));
+    notes.extend(
+        told.running.iter().map(|(revision, clusters)| format!("{} is placed in {}", short(revision), named(clusters))),
+    );
+    notes.extend(told.progress.clone());
     notes.extend(told.revision.map(|revision| match told.settled {
         true => format!("as of revision {revision}; nothing would change"),
         false => format!("as of revision {revision}"),
     }));
+    notes.extend(told.rollout.iter().map(|known| format!("\n{}", forecast(known))));
     format!("{table}\n\n{}", notes.join("\n"))
+}
+
+/// A line for every wave.
+fn forecast(Forecast { message, waves, metric, no_rollback, .. }: &Forecast) -> String {
+    if waves.is_empty() {
+        return format!("rollout: {message}");
+    }
+    let mut table = lines(["WAVE", "AT A TIME", "SOAK", "GATES", "CLUSTERS"]);
+    for PlannedWave { name, clusters, soak_ms, concurrent, approval } in waves {
+        let gates = [approval.then_some("approval"), Some("health"), metric.as_ref().map(|_| "metric")];
+        let gates = gates.into_iter().flatten().collect::<Vec<_>>().join(", ");
+        let clusters = if clusters.is_empty() { "-".into() } else { clusters.join(", ") };
+        table.add_row([name, &concurrent.to_string(), &human_duration(*soak_ms), &gates, &clusters]);
+    }
+    let metric = metric.as_ref().map(|gate| format!("metric: {}\n", threshold(gate))).unwrap_or_default();
+    let failure = match no_rollback {
+        Some(why) => format!("the rollout halts and does not go back by itself, because {why}"),
+        None => "all clusters go back by themselves".into(),
+    };
+    format!("rollout: {message}\n\n{table}\n\n{metric}on failure: {failure}")
+}
+
+fn threshold(MetricGate { query, min, max, compare }: &MetricGate) -> String {
+    let bounds = [min.map(|min| format!("at least {min}")), max.map(|max| format!("at most {max}"))];
+    let bounds = bounds.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    match compare {
+        Comparison::Value => format!("{} must be {bounds}", query.trim()),
+        Comparison::Difference => format!("{}, new minus stable revision, must be {bounds}", query.trim()),
+    }
 }
 
 fn share(chosen: &Chosen) -> String {

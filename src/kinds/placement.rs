@@ -98,6 +98,9 @@ pub fn placement_review() -> Kind {
         ),
         ("unplaced", Schema::map(Schema::string()).describe("What is missing, by component.")),
         ("hints", Schema::array(hint)),
+        ("running", Schema::map(Schema::array(Schema::string())).describe("Clusters by revision, during a rollout.")),
+        ("progress", Schema::string().describe("State of a rollout that is under way or has failed.")),
+        ("rollout", Schema::free_form().describe("How the planned edit would reach the clusters.")),
     ]);
     let gvk = GroupVersionKind::new(GROUP, VERSION, "PlacementReview");
     let schema = metadata::root([("spec", spec), ("status", status)]).required(["spec"]);

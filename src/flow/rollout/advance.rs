@@ -62,6 +62,26 @@ pub struct Run<'a> {
     until: Option<Timestamp>,
 }
 
+/// The times for the clusters of a wave.
+pub fn times(policy: &RolloutPolicy, wave: usize, replaces_pods: bool, grace_ms: u64) -> Times {
+    let millis = |time: Option<&String>, graces: u64| {
+        time.and_then(|time| RolloutPolicy::millis(time).ok()).unwrap_or(graces * grace_ms)
+    };
+    let soak = policy.waves.get(wave).and_then(|wave| wave.soak.as_ref()).or(policy.soak.as_ref());
+    Times {
+        // Pods that keep running see a changed ConfigMap up to a minute late.
+        soak: millis(soak, if replaces_pods { SOAK_GRACES } else { 2 * SOAK_GRACES }),
+        fail_after: millis(policy.fail_after.as_ref(), FAIL_AFTER_GRACES),
+        deadline: millis(policy.progress_deadline.as_ref(), DEADLINE_GRACES),
+    }
+}
+
+/// How many clusters may be updated at the same time during a wave of `size` clusters.
+pub fn concurrent(policy: &RolloutPolicy, wave: usize, size: usize) -> usize {
+    let limit = policy.waves.get(wave).and_then(|wave| wave.max_concurrent.as_ref()).or(policy.max_concurrent.as_ref());
+    limit.and_then(|limit| limit.of(size)).map_or(usize::MAX, |limit| limit.max(1))
+}
+
 fn waits(phase: Phase, message: String) -> Check {
     Err(Outcome::GoesOn(phase, message))
 }
@@ -294,11 +314,8 @@ impl<'a> Run<'a> {
     fn grant(&mut self) -> Check {
         let wave = self.rollout.wave;
         let size = self.count(|turn| turn.wave == wave);
-        let limit = self.wave_policy(wave).and_then(|wave| wave.max_concurrent.as_ref());
-        let limit = limit.or(self.policy.max_concurrent.as_ref()).and_then(|limit| limit.of(size));
-        let limit = limit
-            .filter(|_| !self.is_skipped(wave) && !is_planted(Bug::MaxConcurrentIgnored))
-            .map_or(usize::MAX, |limit| limit.max(1));
+        let is_unlimited = self.is_skipped(wave) || is_planted(Bug::MaxConcurrentIgnored);
+        let limit = if is_unlimited { usize::MAX } else { concurrent(self.policy, wave, size) };
         let mut free = limit.saturating_sub(self.count(|turn| turn.state.is_in_flight() && !turn.passed));
         let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave)).unwrap_or(usize::MAX);
         let (mut begins, mut outcome) = (self.count(|turn| turn.granted) == 0, Ok(()));
@@ -388,16 +405,7 @@ impl<'a> Run<'a> {
     }
 
     fn times(&self, wave: usize) -> Times {
-        let millis = |time: Option<&String>, graces: u64| {
-            time.and_then(|time| RolloutPolicy::millis(time).ok()).unwrap_or(graces * self.facts.grace_ms)
-        };
-        let soak = self.wave_policy(wave).and_then(|wave| wave.soak.as_ref()).or(self.policy.soak.as_ref());
-        Times {
-            // Pods that keep running see a changed ConfigMap up to a minute late.
-            soak: millis(soak, if self.difference.replaces_pods { SOAK_GRACES } else { 2 * SOAK_GRACES }),
-            fail_after: millis(self.policy.fail_after.as_ref(), FAIL_AFTER_GRACES),
-            deadline: millis(self.policy.progress_deadline.as_ref(), DEADLINE_GRACES),
-        }
+        times(self.policy, wave, self.difference.replaces_pods, self.facts.grace_ms)
     }
 
     fn look_again(&mut self, at: Timestamp) {

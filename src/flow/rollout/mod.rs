@@ -11,8 +11,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 pub use self::{
     content::Content,
+    forecast::{Delivery, Forecast, PlannedWave, forecast},
     load::{Footprint, Load},
-    status::{Notice, events, preview, status, summary},
+    status::{Notice, events, status, summary},
     steer::steer,
 };
 use crate::{
@@ -27,6 +28,7 @@ use crate::{
 
 mod advance;
 pub mod content;
+mod forecast;
 mod health;
 mod load;
 mod requests;

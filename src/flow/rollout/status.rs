@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::Course;
 use crate::{
     failover::command,
     model::{
@@ -47,13 +46,6 @@ pub fn status(placement: &Placement) -> Option<RolloutStatus> {
         waves: rollout.waves.iter().enumerate().map(|(index, name)| wave(placement, rollout, index, name)).collect(),
         ..status
     })
-}
-
-/// The status as it would be after the first decision on this course.
-pub fn preview(previous: &Placement, course: &Course) -> Option<RolloutStatus> {
-    let mut placement = Placement { revision: course.name.clone(), ..previous.clone() };
-    course.record(&mut placement);
-    status(&placement)
 }
 
 fn wave(placement: &Placement, rollout: &Rollout, index: usize, name: &str) -> WaveStatus {

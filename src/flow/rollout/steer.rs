@@ -184,7 +184,7 @@ impl<'a> Steering<'a> {
                 }
                 self.enter(phase, message);
             }
-            Outcome::Failed(why) => match self.why_not_back(&policy) {
+            Outcome::Failed(why) => match why_not_back(&policy, &self.ways_to(&self.stable), &self.stable) {
                 Some(obstacle) => {
                     self.enter(Phase::Halted, format!("{why}; no automatic rollback, because {obstacle}"))
                 }
@@ -205,14 +205,6 @@ impl<'a> Steering<'a> {
     pub fn ways_to(&self, revision: &str) -> Vec<Difference<'a>> {
         let running: BTreeSet<&String> = self.rows().map(|row| &row.revision).collect();
         running.into_iter().map(|from| Difference::of(self.facts.history, from, revision)).collect()
-    }
-
-    fn why_not_back(&self, policy: &RolloutPolicy) -> Option<String> {
-        if policy.on_failure == Some(OnFailure::Pause) {
-            return Some("the policy says onFailure: Pause".into());
-        }
-        let object = self.ways_to(&self.stable).into_iter().find_map(|way| way.irreversible)?;
-        Some(format!("{} differs from {}", object.kind_and_name(), short(&self.stable)))
     }
 
     /// Rejects the candidate.
@@ -277,6 +269,15 @@ impl<'a> Steering<'a> {
         let until = if begins_next { Some(facts.now) } else { self.until.filter(|_| self.state.active().is_some()) };
         Course { turns, state: self.state, progress: self.progress, until, ..course }
     }
+}
+
+/// Why clusters do not go these ways back to the revision `stable` by themselves.
+pub fn why_not_back(policy: &RolloutPolicy, ways: &[Difference<'_>], stable: &str) -> Option<String> {
+    if policy.on_failure == Some(OnFailure::Pause) {
+        return Some("the policy says onFailure: Pause".into());
+    }
+    let object = ways.iter().find_map(|way| way.irreversible)?;
+    Some(format!("{} differs from {}", object.kind_and_name(), short(stable)))
 }
 
 fn push_bounded<T>(list: &mut Vec<T>, item: T, max: usize) {

@@ -16,6 +16,7 @@ use crate::{
         revision::RenderedComponent,
         text::named,
     },
+    rollout::{self, Delivery, Forecast},
     rollup,
     schedule::{Problem, Solution, solve},
 };
@@ -42,9 +43,39 @@ pub struct Account {
     /// Clusters from which the removal of components waits for a user's confirmation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
+    /// Revision → the clusters that run it now; empty unless a rollout is under way or has failed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub running: BTreeMap<String, Vec<String>>,
+    /// The state of that rollout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<String>,
+    /// Of a plan: how the edit would reach the clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Forecast>,
 }
 
 impl Account {
+    /// Adds the present state of the rollout, and the forecast for an edit.
+    pub fn with_rollout(mut self, problem: &Problem, forecast: Option<Forecast>) -> Self {
+        self.rollout = forecast;
+        self.settled &= self.rollout.is_none() || self.is_rejected();
+        let Some(previous) = problem.previous.as_deref() else { return self };
+        let active = previous.rollout.active();
+        self.settled &= active.is_none();
+        let summary = rollout::summary(previous, &problem.reports).map(|notice| notice.message);
+        self.progress = summary.or_else(|| Some(active?.message.clone()));
+        for row in previous.rows.iter().filter(|row| self.progress.is_some() && !row.only_removes()) {
+            self.running.entry(row.revision.clone()).or_default().push(row.cluster_name.clone());
+        }
+        self.running.values_mut().for_each(|clusters| clusters.sort());
+        self
+    }
+
+    /// Whether no cluster would get the manifests of the edit.
+    pub fn is_rejected(&self) -> bool {
+        self.rollout.as_ref().is_some_and(|forecast| forecast.delivery == Delivery::Rejected)
+    }
+
     /// A sentence for each component that leaves clusters and stays part of the Application.
     pub fn departures(&self) -> Vec<String> {
         let departure = |component: &Component| {
@@ -129,7 +160,8 @@ pub struct Refused {
 
 /// Decides, and describes where this decision and those that follow from it end.
 pub fn account(fleet: &mut Fleet, problem: &Problem) -> Account {
-    let solution = solve(fleet, problem);
+    let mut solution = solve(fleet, problem);
+    solution.keep_turns(fleet, problem);
     let mut outcome = outcome(fleet, problem, &solution);
     let (fleet, last, solution) = match &mut outcome {
         Some(outcome) => (&mut outcome.fleet, &outcome.problem, &outcome.solution),

@@ -13,7 +13,7 @@ use super::{Controller, index::StoredApplication, revisions::Snapshot};
 use crate::{
     flow::{
         eligibility::{Fleet, Profiles},
-        rollout::Course,
+        rollout::{Course, Delivery, Forecast},
         schedule::{Bound, PreemptionCandidate, Problem, Rebalance, bind, preempt},
         whatif::{
             account::{self, Account},
@@ -36,7 +36,7 @@ pub struct Inquiry {
 }
 
 enum About {
-    One(Box<Subject>),
+    One(Box<Subject>, Option<Forecast>),
     Loss { lost: BTreeSet<Uid>, tenants: Vec<Subject>, reserve: Option<Reserve> },
 }
 
@@ -73,7 +73,7 @@ impl Controller {
                 self.release_claims(&uid, &mut fleet);
                 let mut subject = self.subject(now, &stored)?;
                 (subject.problem.held, subject.problem.rebalance) = (self.held(&uid), rebalance);
-                About::One(Box::new(subject))
+                About::One(Box::new(subject), None)
             }
             Asked::Plan(application) => {
                 if let Some(scheduler) = application.spec.other_scheduler() {
@@ -84,8 +84,12 @@ impl Controller {
                 let snapshot = rendered(application)?;
                 let previous = uid.as_ref().and_then(|uid| self.placement(uid));
                 let mut courses = self.courses(now, application, &snapshot, previous.as_ref());
+                let forecast =
+                    previous.as_ref().and_then(|previous| self.forecast(&snapshot, previous, &courses.newest));
                 // A plan shows where the replicas are when the rollout has ended.
-                courses.newest = Course::at_once((&snapshot.name, &snapshot.revision), &application.spec.policies);
+                if forecast.as_ref().is_none_or(|forecast| forecast.delivery != Delivery::Rejected) {
+                    courses.newest = Course::at_once((&snapshot.name, &snapshot.revision), &application.spec.policies);
+                }
                 let mut problem = self.problem(now, application, &courses, previous);
                 problem.rebalance = known.map(|stored| self.rebalance_under_way(&stored)).unwrap_or_default();
                 if let Some(uid) = &uid {
@@ -99,7 +103,7 @@ impl Controller {
                     false => Vec::new(),
                 };
                 let application = Arc::new((**application).clone());
-                About::One(Box::new(Subject { application, problem, priority, binding: None, candidates }))
+                About::One(Box::new(Subject { application, problem, priority, binding: None, candidates }), forecast)
             }
             Asked::Drill(lose) => {
                 let lost = drill::lost(&self.fleet, lose).map_err(refused)?;
@@ -164,7 +168,7 @@ impl Inquiry {
     pub fn answer(self) -> Result<Value, Unanswered> {
         let Self { revision, now, mut fleet, profiles, about } = self;
         let told = match about {
-            About::One(subject) => {
+            About::One(subject, forecast) => {
                 let Subject { application, problem, binding, candidates, .. } = *subject;
                 let problem = Problem { profiles, ..problem };
                 let ObjectName { namespace, name } = application.metadata.object_name();
@@ -184,7 +188,14 @@ impl Inquiry {
                     None => account::leaving(&preempt::choose(&mut fleet, &problem, &candidates, "")),
                 };
                 let (application, revision) = (name, Some(revision));
-                serde_json::to_value(Account { application, namespace, revision, victims, held, ..told })
+                serde_json::to_value(Account {
+                    application,
+                    namespace,
+                    revision,
+                    victims,
+                    held,
+                    ..told.with_rollout(&problem, forecast)
+                })
             }
             About::Loss { lost, tenants, reserve } => {
                 let mut tenants = tenants;

@@ -7,11 +7,14 @@ use serde_json::Value;
 use super::{Controller, index::Index, revisions::Snapshot};
 use crate::{
     flow::{
-        rollout::{self, Content, Course, Facts, Footprint, History, Load},
+        rollout::{self, Content, Course, Facts, Footprint, Forecast, History, Load},
         schedule::Solution,
     },
     model::{
-        Application, Now, Placement, Policy, Uid, application::ApplicationSpec, revision::Revision, rollout::Phase,
+        Application, Now, Placement, Policy, Uid,
+        application::ApplicationSpec,
+        revision::Revision,
+        rollout::{Phase, RolloutPolicy},
     },
 };
 
@@ -105,6 +108,14 @@ impl Controller {
             Some(rollout::steer(&Facts { newest: (name, revision), policies: &policies, ..facts }))
         };
         Courses { newest: rollout::steer(&facts), last: last() }
+    }
+
+    /// How the revision `newest` would reach the clusters on this course.
+    pub(super) fn forecast(&self, newest: &Snapshot, previous: &Placement, course: &Course) -> Option<Forecast> {
+        let application = &previous.application_uid;
+        let history = Revisions { index: &self.index, application, newest, content: OnceCell::new() };
+        let policy = RolloutPolicy::of(&course.policies, &self.index.rollout_settings.defaults);
+        rollout::forecast(&history, (previous, course), &policy, self.settings.grace_ms)
     }
 
     /// Notes what the rollout of an Application occupies, by the placement that is stored or being written.

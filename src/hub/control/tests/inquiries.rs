@@ -11,7 +11,7 @@ use crate::{
     wire::{Asked, Question},
 };
 
-fn ask(world: &mut World, asked: Asked) -> Result<Value, Unanswered> {
+pub fn ask(world: &mut World, asked: Asked) -> Result<Value, Unanswered> {
     let now = world.now();
     let question = Question { least: world.store.revision(), asked };
     let (before, due) = (world.store.revision(), world.controller.deadline());
@@ -20,7 +20,7 @@ fn ask(world: &mut World, asked: Asked) -> Result<Value, Unanswered> {
     answer
 }
 
-fn explain(world: &mut World, name: &str) -> Account {
+pub fn explain(world: &mut World, name: &str) -> Account {
     let asked = Asked::Explain(ObjectName::new("default", name));
     serde_json::from_value(ask(world, asked).expect("an answer")).expect("an account")
 }
