@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{
     Row,
-    hub::{self, CLUSTERS, Hub, applications, create, each, get},
+    hub::{self, CLUSTERS, Hub, applications, create, each, get, merge},
     members::{Members, Orders, name},
 };
 
@@ -64,12 +64,9 @@ pub async fn run(directory: &Path, clusters: usize, count: usize) -> anyhow::Res
 }
 
 async fn cordon(hub: &Hub, clusters: usize, cordoned: bool) -> anyhow::Result<()> {
-    let body = serde_json::to_vec(&json!({ "spec": { "unschedulable": cordoned } }))?;
+    let patch = json!({ "spec": { "unschedulable": cordoned } });
     for number in 0..clusters {
-        let path = format!("{CLUSTERS}/{}", name(number));
-        let request = http::Request::patch(&path).header("content-type", "application/merge-patch+json");
-        let patched = hub.client().request::<Value>(request.body(body.clone())?).await;
-        patched.with_context(|| format!("cannot patch {path}"))?;
+        merge(&hub.client(), &format!("{CLUSTERS}/{}", name(number)), &patch).await?;
     }
     Ok(())
 }

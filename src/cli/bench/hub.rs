@@ -232,6 +232,13 @@ pub async fn create(client: &Client, path: &str, object: &Value) -> anyhow::Resu
     client.request::<Value>(request).await.map(drop).with_context(|| format!("cannot create in {path}"))
 }
 
+/// A JSON merge patch.
+pub async fn merge(client: &Client, path: &str, patch: &Value) -> anyhow::Result<()> {
+    let request = http::Request::patch(path).header("content-type", "application/merge-patch+json");
+    let patched = client.request::<Value>(request.body(serde_json::to_vec(patch)?)?).await;
+    patched.map(drop).with_context(|| format!("cannot patch {path}"))
+}
+
 pub async fn get(client: &Client, path: &str) -> anyhow::Result<Value> {
     let request = http::Request::get(path).body(vec![])?;
     client.request(request).await.with_context(|| format!("cannot get {path}"))

@@ -55,12 +55,14 @@ pub struct Orders {
     pub tokens: Vec<String>,
     /// Nodes of each member.
     pub nodes: usize,
+    /// Pods are ready as soon as they have a node.
+    pub instant_pods: bool,
 }
 
 impl Orders {
     /// For members of the usual size.
     pub fn new(hub: &str, tokens: Vec<String>) -> Self {
-        Self { hub: hub.to_owned(), tokens, nodes: NODES }
+        Self { hub: hub.to_owned(), tokens, nodes: NODES, instant_pods: false }
     }
 }
 
@@ -184,6 +186,7 @@ async fn follow_orders() -> anyhow::Result<()> {
         let member = Member {
             number,
             nodes: orders.nodes,
+            instant_pods: orders.instant_pods,
             hub: orders.hub.clone(),
             token: token.parse()?,
             told: told.clone(),
@@ -231,6 +234,7 @@ async fn tell(mut queue: mpsc::UnboundedReceiver<Told>) {
 struct Member {
     number: usize,
     nodes: usize,
+    instant_pods: bool,
     hub: String,
     token: join::Token,
     told: mpsc::UnboundedSender<Told>,
@@ -241,7 +245,10 @@ impl Member {
     async fn run(self, joining: &tokio::sync::Semaphore, stop: CancellationToken) -> anyhow::Result<()> {
         // Tokens are named after their clusters.
         let name = self.token.name.clone();
-        let config = Config::uniform(&name, "bench", self.nodes, NODE_CPU_MILLI, NODE_MEMORY_BYTES);
+        let mut config = Config::uniform(&name, "bench", self.nodes, NODE_CPU_MILLI, NODE_MEMORY_BYTES);
+        if self.instant_pods {
+            (config.pod_start_ms, config.pod_jitter_ms) = (0, 0);
+        }
         let cluster = SimulatedCluster::new(config, Timestamp(jiff::Timestamp::now()));
         let keep = Arc::new(Memory::default());
         let request = join::Request {

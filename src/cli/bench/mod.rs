@@ -33,6 +33,7 @@ mod replan;
 mod replicas;
 mod rest;
 mod restart;
+mod rollout;
 mod sim;
 mod sketch;
 mod store;
@@ -92,6 +93,8 @@ enum Area {
     LeaderLoss(leader_loss::Options),
     /// Time from the loss of a cluster until its replicas are ready elsewhere, false failovers, and the cost of heartbeats.
     Failover(failover::Options),
+    /// Time from an edit until its rollout has succeeded in every member cluster.
+    Rollout(rollout::Options),
     /// Time from the start of a hub with a full store until it serves, and until all agents are connected.
     Restart {
         #[arg(long, default_value_t = 1000)]
@@ -153,6 +156,7 @@ impl Area {
             Self::Store(_) => "store",
             Self::LeaderLoss(_) => "leader-loss",
             Self::Failover(_) => "failover",
+            Self::Rollout(_) => "rollout",
             Self::Restart { .. } => "restart",
             Self::Placement { .. } => "placement",
             Self::Replan { .. } => "replan",
@@ -243,6 +247,11 @@ async fn measure(area: &Area, directory: &std::path::Path) -> anyhow::Result<Fig
         Area::Store(options) => rows.extend(store::run(&place()?, options).await?),
         Area::LeaderLoss(options) => rows.extend(leader_loss::run(&place()?, options).await?),
         Area::Failover(options) => rows.extend(failover::run(&place()?, options).await?),
+        Area::Rollout(options) => {
+            for count in &options.rollouts {
+                rows.push(rollout::run(&place()?, options, usize::from(*count)).await?);
+            }
+        }
         Area::Restart { applications, members } => {
             rows.push(restart::run(&place()?, *applications, *members).await?);
         }
