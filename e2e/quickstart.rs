@@ -35,7 +35,7 @@ fn tour(arguments: &[&str], member: Option<&Member>) -> Vec<Value> {
 #[test]
 fn the_tour_checks_every_step_and_leaves_nothing() {
     let steps = tour(&[], None);
-    assert_eq!(steps.len(), 10, "{steps:?}");
+    assert_eq!(steps.len(), 12, "{steps:?}");
     assert!(steps.iter().all(|step| step["passed"] == true), "{steps:?}");
 }
 

@@ -20,6 +20,8 @@ use crate::{
     sim::member::Counts,
 };
 
+mod rollout;
+
 /// A hundredth of the default, so that the tour can wait for a failover and for its end.
 pub const GRACE: Duration = Duration::from_millis(100);
 const TIMES: &str = "times are shortened: a cluster fails over after 11 s instead of 30 s, and gets its workloads back \
@@ -55,6 +57,15 @@ pub async fn run(stage: &mut Stage, attach: &[String]) -> bool {
         "replicas are divided by free capacity" => divided(stage);
         "drift is repaired" => drift(stage);
         "scaling up uses free capacity" => scale(stage, REPLICAS);
+    }
+    if rollout::is_possible(stage) {
+        stage.screen.note(rollout::TIMES);
+        steps! {
+            "a new revision is rolled out in waves" => rollout::good(stage);
+            "a bad revision stops and goes back" => rollout::bad(stage);
+        }
+    } else {
+        stage.screen.note("rollouts are not shown: they need two simulated clusters");
     }
     match Loss::choose(stage) {
         Some(loss) => {
