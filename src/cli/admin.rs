@@ -160,6 +160,18 @@ impl Admin {
         self.call(request, Some(("application/merge-patch+json", patch))).await
     }
 
+    /// Removes an annotation. Fails if it has another value.
+    pub async fn remove_annotation(
+        &self,
+        kind: &Kind,
+        name: &ObjectName,
+        (key, value): (&str, &str),
+    ) -> anyhow::Result<Value> {
+        let path = format!("/metadata/annotations/{}", key.replace('/', "~1"));
+        let patch = json!([{"op": "test", "path": path, "value": value}, {"op": "remove", "path": path}]);
+        self.call(http::Request::patch(path_in(kind, name)), Some(("application/json-patch+json", &patch))).await
+    }
+
     /// Names of all objects of a namespace; an empty one means all of them.
     pub async fn names_in(&self, kind: &Kind, namespace: &str) -> anyhow::Result<Vec<ObjectName>> {
         let all = match namespace {
@@ -180,11 +192,11 @@ impl Admin {
         }
     }
 
-    /// What the hub derives of one Application.
-    pub async fn of_application(&self, kind: &Kind, application: &ObjectName) -> anyhow::Result<Value> {
+    /// What the hub derives of one Application: the objects that have its name in this label.
+    pub async fn of_application(&self, kind: &Kind, label: &str, application: &ObjectName) -> anyhow::Result<Value> {
         let all = path_in(kind, &ObjectName::new(&application.namespace, ""));
         let name = &application.name;
-        self.call(http::Request::get(format!("{all}?labelSelector=hanse.dev%2Fapplication%3D{name}")), None).await
+        self.call(http::Request::get(format!("{all}?labelSelector={label}%3D{name}")), None).await
     }
 
     pub async fn delete(&self, kind: &Kind, name: &str) -> anyhow::Result<Value> {
@@ -235,13 +247,19 @@ pub fn print_table(table: &Value) -> ExitCode {
 
 /// Aligned columns, the first line being their names.
 pub fn print_lines(lines: Vec<Vec<String>>) {
+    super::terminal::print_line(&aligned(&lines));
+}
+
+/// Lines of equally many cells, in columns.
+pub fn aligned(lines: &[Vec<String>]) -> String {
     let widths: Vec<usize> = (0..lines.first().map_or(0, Vec::len))
         .map(|column| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0))
         .collect();
-    for line in lines {
+    let text = lines.iter().map(|line| {
         let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        println!("{}", cells.collect::<Vec<_>>().join("   ").trim_end());
-    }
+        cells.collect::<Vec<_>>().join("   ").trim_end().to_owned()
+    });
+    text.collect::<Vec<_>>().join("\n")
 }
 
 pub fn text(value: &Value) -> String {

@@ -98,7 +98,7 @@ struct Standing {
 }
 
 async fn standing(admin: &Admin, name: &ObjectName) -> anyhow::Result<Standing> {
-    let works = admin.of_application(&WORK, name).await?;
+    let works = admin.of_application(&WORK, "hanse.dev/application", name).await?;
     Ok(read(works["items"].as_array().map(Vec::as_slice).unwrap_or_default()))
 }
 

@@ -8,7 +8,10 @@ use anyhow::bail;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::admin::{Admin, Connection, is_temporary};
+use super::{
+    admin::{Admin, Connection},
+    waiting::Watched,
+};
 use crate::{
     kinds::CLUSTER,
     model::{cluster::DRAINED, parse_duration},
@@ -16,8 +19,6 @@ use crate::{
 
 /// How often the hub is asked how far it is.
 const ASK: Duration = Duration::from_secs(1);
-/// How long the command waits for a hub that does not answer: a new leader, or a replica that restarts, takes less.
-const LOST_MAX: Duration = Duration::from_secs(60);
 /// After so many answers in a row that nothing more can leave, the command ends.
 const STUCK_MAX: u32 = 3;
 
@@ -77,29 +78,10 @@ async fn ask(admin: &Admin, name: &str, drain: bool) -> anyhow::Result<()> {
 /// Prints what is left whenever that changes, until nothing is.
 async fn watch(admin: &Admin, name: &str, until: Option<Instant>) -> anyhow::Result<ExitCode> {
     let (mut told, mut stuck) = (String::new(), 0);
-    let mut lost: Option<Instant> = None;
+    let watched =
+        Watched { what: format!("the drain of {name}"), command: format!("kubectl get cluster {name} -o wide"), until };
     loop {
-        let cluster = match admin.get(&CLUSTER, name).await {
-            Ok(cluster) => cluster,
-            Err(error) if is_temporary(&error) => {
-                let since = *lost.get_or_insert_with(|| {
-                    eprintln!("{error:#}\nthe drain of {name} continues; this command tries to reach the hub again");
-                    Instant::now()
-                });
-                if since.elapsed() >= LOST_MAX || until.is_some_and(|until| Instant::now() >= until) {
-                    let way = format!(
-                        "`kubectl get cluster {name} -o wide` at another replica of the hub shows its progress"
-                    );
-                    return Err(error.context(format!("the drain of {name} continues: {way}")));
-                }
-                sleep(ASK).await;
-                continue;
-            }
-            Err(error) => return Err(error),
-        };
-        if lost.take().is_some() {
-            eprintln!("the hub answers again");
-        }
+        let (cluster, _) = watched.read(async || admin.get(&CLUSTER, name).await).await?;
         if cluster["spec"]["drain"] != true {
             bail!("the drain of {name} was cancelled by another request");
         }
@@ -121,7 +103,7 @@ async fn watch(admin: &Admin, name: &str, until: Option<Instant>) -> anyhow::Res
             );
             return Ok(ExitCode::FAILURE);
         }
-        if until.is_some_and(|until| Instant::now() >= until) {
+        if watched.is_overdue() {
             println!("the drain of {name} continues; `hanse undrain {name}` cancels it");
             return Ok(ExitCode::FAILURE);
         }

@@ -1,12 +1,14 @@
 //! `hanse failover` and `hanse failback`: the decisions about a lost cluster that the hub leaves to a user.
 
-use std::{collections::BTreeMap, process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, process::ExitCode};
 
-use anyhow::{bail, ensure};
-use serde_json::json;
-use tokio::time::{Instant, sleep};
+use anyhow::{Context, bail, ensure};
+use serde_json::{Value, json};
 
-use super::admin::{Admin, Connection, Subject, if_found, is_temporary};
+use super::{
+    admin::{Admin, Connection, Subject, if_found},
+    waiting,
+};
 use crate::{
     flow::failover::{off_statement, owner_of_data},
     kinds::{APPLICATION, CLUSTER, cluster::FAILOVER_ANNOTATION, drill::DrillRequest},
@@ -15,10 +17,6 @@ use crate::{
         failover::{FailoverAnswer, FailoverRequest},
     },
 };
-
-/// How often, and for how long, the hub is asked for its answer.
-const ASK: Duration = Duration::from_millis(200);
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Run the workloads of a lost cluster, or one Application that waits for it, in other clusters
 #[derive(clap::Args)]
@@ -111,21 +109,18 @@ async fn lose(admin: &Admin, name: &str, is_off: bool) -> anyhow::Result<ExitCod
 async fn request(admin: &Admin, name: &ObjectName, request: FailoverRequest) -> anyhow::Result<ExitCode> {
     // With fractions of a second: the value has to differ from the one before.
     let (key, value) = (request.annotations().0, jiff::Timestamp::now().to_string());
-    admin.patch_in(&APPLICATION, name, &json!({"metadata": {"annotations": {key: value}}})).await?;
-    let until = Instant::now() + PATIENCE;
-    while Instant::now() < until {
-        sleep(ASK).await;
-        let application = match admin.get_in(&APPLICATION, name).await {
-            Err(error) if is_temporary(&error) => continue,
-            application => application?,
-        };
+    let reply = |application: &Value| {
         let answers = application["status"]["placement"]["answers"].clone();
-        let answers: BTreeMap<FailoverRequest, FailoverAnswer> = serde_json::from_value(answers).unwrap_or_default();
-        if let Some(answer) = answers.get(&request).filter(|answer| answer.request == value) {
-            ensure!(answer.accepted, "{name}: {}", answer.message);
-            println!("{name}: {}", answer.message);
-            return Ok(ExitCode::SUCCESS);
-        }
-    }
-    bail!("{name}: the request is stored, but the hub has not answered yet; the events of the Application will say")
+        let mut answers: BTreeMap<FailoverRequest, FailoverAnswer> = serde_json::from_value(answers).ok()?;
+        answers
+            .remove(&request)
+            .filter(|answer| answer.request == value)
+            .map(|answer| (answer.accepted, answer.message))
+    };
+    let answer = waiting::ask(admin, name, json!({key: value}), reply).await?.with_context(|| {
+        format!(
+            "{name}: the request is stored, but the hub has not answered yet; the events of the Application will say"
+        )
+    })?;
+    waiting::report(name, answer)
 }

@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn the_examples_are_sound() {
-        for name in ["hello", "shop", "everywhere", "raw"] {
+        for name in ["hello", "shop", "everywhere", "raw", "waves"] {
             let path = format!("{}/docs/examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
             let checked = applications(Path::new(&path), "default").unwrap();
             assert!(matches!(&checked[..], [one] if one.faults(&[]).is_empty() && one.warnings.is_empty()), "{name}");

@@ -16,6 +16,7 @@ mod drill;
 mod explain;
 mod failover;
 mod failovers;
+mod history;
 mod hub;
 mod input;
 mod offline;
@@ -23,8 +24,11 @@ mod plan;
 mod quickstart;
 mod rebalance;
 mod render;
+mod rollout;
+mod terminal;
 mod token;
 mod told;
+mod waiting;
 
 use std::{io::IsTerminal, process::ExitCode};
 
@@ -48,6 +52,10 @@ enum Command {
     Agent(Box<agent::Args>),
     /// Accept, cordon, delete and list member clusters
     Cluster(cluster::Args),
+    Rollout(rollout::Args),
+    Rollback(rollout::Rollback),
+    History(history::Args),
+    Diff(history::Diff),
     Drain(drain::Args),
     Undrain(drain::Undrain),
     Failover(failover::Args),
@@ -96,6 +104,10 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Token(args) => token::run(args).await,
         Command::Agent(args) => agent::run(*args).await,
         Command::Cluster(args) => cluster::run(args).await,
+        Command::Rollout(args) => rollout::run(args).await,
+        Command::Rollback(args) => rollout::back(args).await,
+        Command::History(args) => history::run(args).await,
+        Command::Diff(args) => history::diff(args).await,
         Command::Drain(args) => drain::run(args).await,
         Command::Undrain(args) => drain::undo(args).await,
         Command::Failover(args) => failover::run(args).await,

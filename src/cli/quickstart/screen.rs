@@ -1,8 +1,10 @@
 //! What a quickstart prints: for people on a terminal, for people reading a log, or for programs.
 
-use std::{collections::BTreeMap, fmt, io::Write, path::Path, time::Duration};
+use std::{collections::BTreeMap, fmt, path::Path, time::Duration};
 
 use serde_json::{Value, json};
+
+use crate::cli::terminal::{LiveText, print_line, width};
 
 /// Apps × clusters at one moment.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -97,15 +99,11 @@ impl Picture {
     }
 }
 
-/// Of a terminal that does not say.
-const WIDTH: usize = 80;
-
 pub struct Screen {
     json: bool,
     terminal: bool,
     colours: bool,
-    /// Lines of the table on the terminal, which the next one replaces.
-    drawn: usize,
+    drawn: LiveText,
     last: Option<Picture>,
 }
 
@@ -113,7 +111,7 @@ impl Screen {
     pub fn new(json: bool, terminal: bool) -> Self {
         // https://no-color.org
         let colours = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Self { json, terminal, colours, drawn: 0, last: None }
+        Self { json, terminal, colours, drawn: LiveText::default(), last: None }
     }
 
     pub fn note(&mut self, text: &str) {
@@ -161,13 +159,7 @@ impl Screen {
         if self.json {
             print_line(&picture.json().to_string());
         } else if self.terminal {
-            let text = table(picture, width(), self.colours);
-            if self.drawn > 0 {
-                // Up to where the last table began, and clear from there.
-                print!("\x1b[{}A\x1b[J", self.drawn);
-            }
-            self.drawn = text.lines().count();
-            print_line(&text);
+            self.drawn.replace(&table(picture, width(), self.colours));
         } else {
             let known = self.last.as_ref();
             let is_new = |line: &&Line| !known.is_some_and(|known| known.lines.contains(line));
@@ -189,18 +181,8 @@ impl Screen {
             print_line(text);
         }
         // What was drawn scrolls away.
-        self.drawn = 0;
+        self.drawn = LiveText::default();
     }
-}
-
-fn width() -> usize {
-    comfy_table::Table::new().width().map_or(WIDTH, usize::from).max(WIDTH / 2)
-}
-
-/// A reader that went away (`| head`) is no reason to fail.
-fn print_line(line: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
 fn plain(line: &Line) -> String {
