@@ -14,6 +14,7 @@ pub mod eligibility;
 pub mod failover;
 pub mod history;
 pub mod observe;
+pub mod pause;
 pub mod planted;
 pub mod render;
 pub mod rollout;

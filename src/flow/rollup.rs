@@ -23,8 +23,10 @@ use crate::{
         placement::{Claim, Hold, Row, Share, StandIn, Staying, Victim, by_reason},
         report::{ObjectReport, ObjectState, WAITS_FOR_REPLACEMENT},
         revision::Revision,
+        rollout::is_paused,
         survival::{Risk, SURVIVAL_AT_RISK},
     },
+    pause,
     rollout::{self, Notice},
 };
 
@@ -59,6 +61,8 @@ pub(crate) const TERMS_MAX: usize = 20;
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub application: &'a Application,
+    /// The stored Application has an edit that is held back; `application` has the spec of the newest revision.
+    pub has_held_edit: bool,
     /// The stored `status`, for the transition times of its conditions.
     pub previous: &'a Value,
     /// The newest revision, and its name.
@@ -418,6 +422,14 @@ fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Condition
     set("Ready", progress.ready());
     set("Reconciling", progress.reconciling());
     set("Stalled", progress.stalled());
+    let is_paused = is_paused(&facts.application.metadata);
+    if is_paused {
+        set(oam::PAUSED, (Truth::True, "PauseLabel", pause::words()));
+    }
+    if facts.has_held_edit {
+        let reason = if is_paused { "Paused" } else { "SameVersion" };
+        set(oam::PUBLISHED, (Truth::False, reason, format!("an edit {}", oam::not_published(is_paused))));
+    }
     if let Some(why) = facts.plugin {
         set("PluginFailed", (Truth::True, "NoAnswer", why.to_owned()));
     }
@@ -456,6 +468,8 @@ fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Condition
     // Some conditions exist only while they are true.
     conditions.0.retain(|condition| match condition.type_.as_str() {
         SURVIVAL_AT_RISK => *facts.risk != Risk::Absent,
+        oam::PAUSED => is_paused,
+        oam::PUBLISHED => facts.has_held_edit,
         "PluginFailed" => facts.plugin.is_some(),
         "PriorityClassMissing" => facts.class.is_some(),
         AWAITING_CONFIRMATION => !facts.held.is_empty(),

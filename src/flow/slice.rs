@@ -272,8 +272,8 @@ fn next_row(change: &Change<'_>, old: Option<&Row>, cluster: &Uid, part: Part, d
         turn: None,
     };
     match old {
-        Some(old) if same_content(old, &row) => {
-            Some(Row { generation: old.generation, trace: old.trace.clone(), ..row })
+        Some(old) if same_content(old, &row) && !(old.paused && change.deleted.is_some()) => {
+            Some(Row { generation: old.generation, trace: old.trace.clone(), paused: old.paused, ..row })
         }
         _ => Some(row),
     }

@@ -18,7 +18,7 @@ use crate::model::{
     failover::FailoverRequest,
     object::{FieldErrorKind::Invalid, Metadata},
     rollout::{
-        Phase,
+        PAUSE_LABEL, Phase,
         request::{REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION},
     },
     text::cut,
@@ -220,7 +220,7 @@ fn prepare(new: &mut Value, old: Option<&Value>, origin: &Origin) -> Vec<Finding
     sign(new, old, origin);
     sign_requests(new, old, origin, &FailoverRequest::ALL.map(FailoverRequest::annotations));
     sign_requests(new, old, origin, &[(REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION)]);
-    ended.into_iter().chain(ignored).collect()
+    ended.into_iter().chain(ignored).chain(oam::held_edit(new, old)).collect()
 }
 
 /// A manifest that was exported with a rollout request must not repeat the request when it is applied. It has the author of
@@ -302,7 +302,7 @@ pub fn source_digest(application: &Value) -> Digest {
 
 /// Whether objects get this label or annotation of their Application.
 pub fn is_rendered(key: &str) -> bool {
-    matches!(key, ADOPT_ANNOTATION | WITHOUT_ADDRESS_ANNOTATION) || !key.starts_with(OWN_PREFIX)
+    matches!(key, ADOPT_ANNOTATION | WITHOUT_ADDRESS_ANNOTATION) || !key.starts_with(OWN_PREFIX) && key != PAUSE_LABEL
 }
 
 /// Totals up to this are confirmed by a person; 0 where none is.
@@ -583,8 +583,8 @@ fn clusters(app: &Value) -> Value {
 /// Characters of a message in a table: enough for what is wrong and what helps.
 const MESSAGE_MAX: usize = 300;
 
-/// Removals that wait for a user, and the first thing that is wrong: a service's message, or the reason of a condition that
-/// is not met.
+/// A pause, an edit or removals that wait for a user, and the first thing that is wrong: a service's message, or the reason
+/// of a condition that is not met.
 fn message(app: &Value) -> Value {
     let service = services(app).find(|service| service["healthy"] == false && service["message"] != "");
     // The condition of a rollout names the wave and the cluster too.
@@ -595,7 +595,11 @@ fn message(app: &Value) -> Value {
         conditions.find(|condition| condition["type"] == *type_ && condition["status"] == *status)
     };
     let wrong = service.or_else(|| condition("Ready", "False"));
-    let told = [condition(AWAITING_CONFIRMATION, "True"), wrong].into_iter().flatten();
+    let held = condition(oam::PAUSED, "True").or_else(|| condition(oam::PUBLISHED, "False"));
+    // The condition of a paused rollout names the label itself.
+    let held =
+        held.filter(|held| held["type"] != oam::PAUSED || wrong.is_none_or(|it| it["reason"] != "RolloutPaused"));
+    let told = [held, condition(AWAITING_CONFIRMATION, "True"), wrong].into_iter().flatten();
     let lines = told.filter_map(|found| found["message"].as_str()?.lines().next());
     let message = lines.collect::<Vec<_>>().join("; ");
     match message.char_indices().nth(MESSAGE_MAX) {

@@ -5,8 +5,20 @@
 
 use serde_json::{Value, json};
 
-use super::application::WORKS_FINALIZER;
-use crate::model::{FieldError, object::FieldErrorKind::Forbidden};
+use super::{
+    application::{WORKS_FINALIZER, source_digest},
+    strict::Finding,
+};
+use crate::model::{
+    FieldError,
+    object::FieldErrorKind::Forbidden,
+    rollout::{PAUSE_LABEL, PUBLISH_ANNOTATION},
+};
+
+/// Condition of an Application that exists while it has the [`PAUSE_LABEL`].
+pub const PAUSED: &str = "Paused";
+/// Condition of an Application that exists, as `False`, while an edit is held back.
+pub const PUBLISHED: &str = "Published";
 
 /// KubeVela puts it on every Application; an exported Application still has it, and nothing here would take it off.
 const TRACKER_FINALIZER: &str = "app.oam.dev/resource-tracker-finalizer";
@@ -32,17 +44,8 @@ const IDENTITY: Treatment = Refused(
     "an Application cannot choose the identity it acts with; it acts with the rights of its namespace in each member",
 );
 
-pub const LABELS: &[(&str, Treatment)] = &[
-    (
-        "controller.core.oam.dev/pause",
-        Refused(
-            true,
-            "pausing an Application is not supported yet; the annotation hanse.dev/paused-until on the objects in a member, \
-             or on their namespace, stops writes to them",
-        ),
-    ),
-    ("controller.core.oam.dev/scheduled-shard-id", NoEffect),
-];
+pub const LABELS: &[(&str, Treatment)] =
+    &[(PAUSE_LABEL, Supported), ("controller.core.oam.dev/scheduled-shard-id", NoEffect)];
 
 pub const ANNOTATIONS: &[(&str, Treatment)] = &[
     (
@@ -60,14 +63,7 @@ pub const ANNOTATIONS: &[(&str, Treatment)] = &[
     ),
     ("app.oam.dev/force-param-mutations", NoEffect),
     ("app.oam.dev/group", IDENTITY),
-    (
-        "app.oam.dev/publishVersion",
-        Refused(
-            false,
-            "publishing by version is not supported yet: every change of the spec is rolled out at once; leave the \
-             annotation out",
-        ),
-    ),
+    (PUBLISH_ANNOTATION, Supported),
     ("app.oam.dev/reconcile-interval", NoEffect),
     ("app.oam.dev/restart-workflow", Refused(false, "workflows are not supported yet; leave the annotation out")),
     ("app.oam.dev/service-account-name", IDENTITY),
@@ -99,6 +95,26 @@ pub fn check(new: &Value, old: Option<&Value>) -> Vec<FieldError> {
     faults
 }
 
+/// What an edit waits for: the end of a pause, or else a new version.
+pub fn not_published(is_paused: bool) -> String {
+    match is_paused {
+        true => format!("is not published until the label {PAUSE_LABEL} is removed"),
+        false => format!("is not published until the annotation {PUBLISH_ANNOTATION} has a new value"),
+    }
+}
+
+/// The warning about an edit that has no effect yet.
+pub fn held_edit(new: &Value, old: Option<&Value>) -> Option<Finding> {
+    let is_paused = new["metadata"]["labels"][PAUSE_LABEL] == "true";
+    let version = new["metadata"]["annotations"].get(PUBLISH_ANNOTATION).filter(|version| *version != "");
+    let keeps_version =
+        old.zip(version).is_some_and(|(old, version)| old["metadata"]["annotations"][PUBLISH_ANNOTATION] == *version);
+    let digest = (is_paused || keeps_version).then(|| source_digest(new))?;
+    let is_known =
+        |old: &Value| source_digest(old) == digest || old["status"]["latestRevision"]["revisionHash"] == digest.short();
+    (!old.is_some_and(is_known)).then(|| Finding::new(format!("this change {}", not_published(is_paused))))
+}
+
 /// Whether the deletion of an Application with these finalizers leaves what it runs.
 pub fn orphans(finalizers: &[String]) -> bool {
     finalizers.iter().any(|held| ORPHAN_FINALIZERS.contains(&held.as_str()))
@@ -128,12 +144,12 @@ mod tests {
     #[test]
     fn what_would_be_ignored_is_refused_unless_it_was_there_before() {
         for (field, key, value, refused) in [
-            ("annotations", "app.oam.dev/publishVersion", "alpha1", true),
+            ("annotations", "app.oam.dev/publishVersion", "alpha1", false),
             ("annotations", "app.oam.dev/username", "root", true),
             ("annotations", "filter.oam.dev/label-keys", "a", false),
             ("annotations", "app.oam.dev/reconcile-interval", "1m", false),
-            ("labels", "controller.core.oam.dev/pause", "true", true),
-            ("labels", "controller.core.oam.dev/pause", "false", false),
+            ("annotations", "app.oam.dev/autoUpdate", "true", true),
+            ("annotations", "app.oam.dev/autoUpdate", "false", false),
             ("labels", "team", "a", false),
         ] {
             let new = application(field, key, value);

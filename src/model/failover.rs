@@ -148,6 +148,9 @@ pub struct FailoverState {
     /// Lost clusters from which nothing moves yet, because the last move was less than an hour ago.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub paused: BTreeSet<Uid>,
+    /// The Application is paused: no stand-in starts or ends.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub application_paused: bool,
     /// Clusters where more stand-ins start when fewer pods are starting there.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub queued: BTreeSet<Uid>,

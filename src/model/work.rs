@@ -45,7 +45,7 @@ pub const RELEASE_FEATURE: &str = "release";
 /// and applies the work only while the hub confirms that it is current.
 pub const FENCED_FEATURE: &str = "fenced";
 
-/// Feature of a work whose Application is paused: the agent writes none of its manifests, and still carries out removals.
+/// Feature of a work whose Application is paused: the agent observes its objects, and neither writes nor removes any.
 pub const PAUSED_FEATURE: &str = "paused";
 
 /// Blob + patches = the object, whose digest must be `result`.

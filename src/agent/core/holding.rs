@@ -175,6 +175,9 @@ impl Holding {
 
     /// The newer work is durable: it takes this one's place.
     pub fn replace(&mut self, entry: &Entry) {
+        if self.work.is_paused() {
+            self.objects.values_mut().for_each(|object| object.clear(ObstacleKind::Paused));
+        }
         self.work = entry.work.clone();
         for made in &entry.made {
             let line = self.made.entry(made.object.clone()).or_insert_with(|| made.clone());
@@ -306,7 +309,7 @@ impl Holding {
                 self.is_changed |= learnt;
                 let mut outcome = self.take(now, &manifest.object, action, may_look, jitter);
                 self.release_waiting(&manifest.object);
-                if outcome.step.is_none() {
+                if outcome.step.is_none() && !work.is_paused() {
                     outcome.step = self.suspects(&manifest.object).map(Step::AskInPlace);
                 }
                 if outcome.is_settled && std::mem::take(&mut self.is_held_back) {
@@ -322,7 +325,7 @@ impl Holding {
                 self.tell_of_schedule(removal, &action);
                 let due = self.delete_at(now, removal);
                 let waits = match due {
-                    _ if !matches!(action, Action::Delete(_) | Action::Suspend(_)) => None,
+                    _ if work.is_paused() || !matches!(action, Action::Delete(_) | Action::Suspend(_)) => None,
                     None => Some(Outcome::default()),
                     Some(at) if at > now.monotonic_ms => Some(Outcome::wait(at)),
                     Some(_) => self.stay(now.monotonic_ms, removal, &pods),
@@ -448,7 +451,14 @@ impl Holding {
         let Some(tracked) = self.objects.get_mut(object).filter(|tracked| !tracked.busy) else {
             return Outcome::default();
         };
+        let paused = |message| Obstacle { kind: ObstacleKind::Paused, reason: "Paused".into(), message };
         match action {
+            Action::Apply(_) | Action::Delete(_) | Action::Replace(_) | Action::Suspend(_) | Action::Resume(_)
+                if self.work.is_paused() =>
+            {
+                tracked.obstacle = Some(paused("is not written until the pause of the Application ends".into()));
+                return Outcome::default();
+            }
             Action::Nothing => {
                 tracked.accept();
                 return Outcome { is_settled: true, ..Outcome::default() };
@@ -465,7 +475,7 @@ impl Holding {
             Action::Paused(until) => {
                 let left = until.millis().saturating_sub(now.wall.millis()).max(0) as u64;
                 let message = format!("writes are paused in the member until {until}");
-                tracked.obstacle = Some(Obstacle { kind: ObstacleKind::Paused, reason: "Paused".into(), message });
+                tracked.obstacle = Some(paused(message));
                 self.is_paused = true;
                 return Outcome::wait(now.monotonic_ms + left.min(PAUSE_LOOK_MS));
             }

@@ -15,13 +15,13 @@ use crate::{
     model::{
         Digest, ObjectRef, Uid, Work, pointer,
         report::Refused,
-        work::{FENCED_FEATURE, Manifest, ORPHAN, RELEASE_FEATURE, RUNS_FEATURE},
+        work::{FENCED_FEATURE, Manifest, ORPHAN, PAUSED_FEATURE, RELEASE_FEATURE, RUNS_FEATURE},
     },
     wire::limits::BLOB_BYTES_MAX,
 };
 
 /// Features of works that this agent knows.
-const FEATURES: [&str; 4] = [FENCED_FEATURE, ORPHAN, RELEASE_FEATURE, RUNS_FEATURE];
+const FEATURES: [&str; 5] = [FENCED_FEATURE, ORPHAN, PAUSED_FEATURE, RELEASE_FEATURE, RUNS_FEATURE];
 
 /// A work that is to be taken and still lacks bytes, or waits to become durable.
 #[derive(Debug, Clone)]

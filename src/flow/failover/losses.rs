@@ -13,6 +13,7 @@ use crate::{
         cluster::READY,
         condition::Truth,
         failover::{Failback, FailoverPolicy, FailoverState},
+        rollout,
     },
     schedule::{Loss, Problem},
 };
@@ -66,7 +67,8 @@ pub fn off_statement(cluster: &Cluster) -> Option<String> {
 pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     let nowhere = Placement::default();
     let previous = problem.previous.as_deref().unwrap_or(&nowhere);
-    let is_asked = requests::open(evidence.application, &previous.failover).next().is_some();
+    let is_application_paused = rollout::is_paused(&evidence.application.metadata);
+    let is_asked = is_application_paused || requests::open(evidence.application, &previous.failover).next().is_some();
     if !evidence.is_any_lost && previous.stand_ins.is_empty() && previous.failover.is_empty() && !is_asked {
         return problem;
     }
@@ -78,7 +80,10 @@ pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     let mut state = current(previous, &policy, evidence, &clusters);
     // The data at home is older than that of the stand-in.
     state.needs_failback |= problem.components.iter().any(|component| component.may_have_data());
-    requests::answer(&problem, previous, evidence, &clusters, &mut state);
+    match is_application_paused {
+        true => requests::pause(evidence.application, &mut state),
+        false => requests::answer(&problem, previous, evidence, &clusters, &mut state),
+    }
 
     let (mut lost, mut next_ms) = (BTreeMap::new(), None);
     let rest_ms = state
@@ -127,7 +132,8 @@ fn after_loss(
 ) -> Option<Loss> {
     // Stand-ins that have to leave their own cluster go home rather than to a third one.
     let mut stand_ins = previous.stand_ins.iter().filter(|stand_in| stand_in.lost == *cluster);
-    let are_kept = state.needs_failback && stand_ins.any(|stand_in| !(evidence.is_to_be_left)(&stand_in.cluster));
+    let are_kept = (state.needs_failback || state.application_paused)
+        && stand_ins.any(|stand_in| !(evidence.is_to_be_left)(&stand_in.cluster));
     match known {
         ClusterState::Deleted => Some(Loss::Left),
         _ if state.returning.contains(cluster) => None,
@@ -147,6 +153,7 @@ fn current(
     let mut state = previous.failover.clone();
     let is_lost = |cluster: &Uid| matches!(clusters.get(cluster), Some(ClusterState::Lost { .. }));
     state.paused.clear();
+    state.application_paused = false;
     state.requested.retain(is_lost);
     state.returning.retain(|cluster| !is_lost(cluster));
     state.off.retain(|cluster, _| clusters.get(cluster) == Some(&ClusterState::Deleted));

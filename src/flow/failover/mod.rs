@@ -12,7 +12,7 @@ pub use self::{
     losses::{ClusterState, Evidence, assess, off_statement},
     waits::{Wait, owner_of_data, waits},
 };
-pub(crate) use self::{observe::observed, waits::may_run_twice};
+pub(crate) use self::{observe::observed, requests::pause, waits::may_run_twice};
 use crate::{
     eligibility::Fleet,
     model::{ObjectName, Timestamp, Uid, failover::FailoverState, placement::StandIn},

@@ -51,6 +51,16 @@ pub fn answer(
     }
 }
 
+/// Notes that the Application is paused, and refuses each open request.
+pub fn pause(application: &Application, state: &mut FailoverState) {
+    let refusal =
+        |value: &String| FailoverAnswer { request: value.clone(), accepted: false, message: crate::pause::words() };
+    let refusals: Vec<_> = open(application, state).map(|(request, value)| (request, refusal(value))).collect();
+    state.answers.extend(refusals);
+    state.queued.clear();
+    state.application_paused = true;
+}
+
 fn fail_over(problem: &Problem, previous: &Placement, clusters: &Clusters<'_>, state: &mut FailoverState) -> Outcome {
     let is_lost = |row: &&Row| matches!(clusters.get(&row.cluster), Some(ClusterState::Lost { .. }));
     let lost: Vec<&Row> = previous.rows.iter().filter(is_lost).collect();

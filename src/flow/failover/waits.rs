@@ -22,6 +22,8 @@ pub enum Wait {
     Never,
     /// Each cluster that the policies select has its own copy.
     NoOtherCluster,
+    /// The Application is paused.
+    Paused,
     /// It is fenced, and may still be active.
     Fenced,
     /// The Application may have data.
@@ -42,6 +44,7 @@ impl Wait {
         match self {
             Self::Never => "the policy failover says so".into(),
             Self::NoOtherCluster => "the policies select no other cluster for this copy".into(),
+            Self::Paused => crate::pause::words(),
             Self::Fenced => {
                 format!("a fenced copy may still run there (if it is off: hanse failover {cluster} --is-off)")
             }
@@ -76,6 +79,7 @@ pub fn waits<'c>(
         let reasons = [
             (Wait::Never, policy.mode() == FailoverMode::Never && !is_planted(Bug::NeverIgnored)),
             (Wait::NoOtherCluster, is_copy && (component.demand.is_some() || !may_run_twice(component))),
+            (Wait::Paused, state.application_paused),
             (Wait::Fenced, is_fenced && !state.off.contains_key(cluster)),
             (Wait::Data, has_data && !is_requested),
             (Wait::RunsOnce, runs_once(component) && !is_requested && !is_fenced),

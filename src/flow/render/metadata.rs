@@ -14,6 +14,7 @@ use crate::{
     model::{
         Digest, FieldError,
         object::{FieldErrorKind::TooLong, Metadata},
+        rollout::PAUSE_LABEL,
     },
 };
 
@@ -58,7 +59,9 @@ impl Copied {
             own.map(|(key, value)| (key.clone(), value.as_str().into())).collect()
         };
         Self {
-            labels: copied(&application.labels, &|key| !key.starts_with(OWN_PREFIX) && !without_labels.contains(key)),
+            labels: copied(&application.labels, &|key| {
+                !key.starts_with(OWN_PREFIX) && key != PAUSE_LABEL && !without_labels.contains(key)
+            }),
             annotations: copied(&application.annotations, &|key| {
                 is_rendered(key) && !without_annotations.contains(key)
             }),

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::History;
 use crate::{
-    model::{Digest, ObjectName, ObjectRef, revision::Revision, work::holds_data},
+    model::{Digest, ObjectName, ObjectRef, revision::Revision, rollout::PUBLISH_ANNOTATION, work::holds_data},
     render::{REVISION_LABEL, has_replicas},
 };
 
@@ -19,7 +19,6 @@ const REVERSIBLE: [(&str, &str); 5] = [
     ("", "ConfigMap"),
     ("networking.k8s.io", "Ingress"),
 ];
-const PUBLISH_VERSION: &str = "app.oam.dev/publishVersion";
 
 /// Digests of what a revision runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +40,7 @@ struct Digests {
 /// Removes what differs between two revisions of the same content.
 pub fn normalize(manifest: &mut Value) {
     let replicas = has_replicas(manifest).then_some(("/spec", "replicas"));
-    let own = [("/metadata/labels", REVISION_LABEL), ("/metadata/annotations", PUBLISH_VERSION)];
+    let own = [("/metadata/labels", REVISION_LABEL), ("/metadata/annotations", PUBLISH_ANNOTATION)];
     for (pointer, key) in own.into_iter().chain(replicas) {
         if let Some(Value::Object(fields)) = manifest.pointer_mut(pointer) {
             fields.remove(key);

@@ -45,7 +45,7 @@ pub struct Observation {
     /// Reports are complete up to this time.
     pub heard: Timestamp,
     pub verdict: Verdict,
-    /// `None` without a report of this generation.
+    /// `None` until this generation is applied.
     pub restarts: Option<u32>,
     /// The state and the reason, if no fault here is the candidate's.
     pub excuse: Option<(TurnState, &'static str)>,

@@ -36,7 +36,10 @@ pub struct Load {
 
 impl Footprint {
     pub fn of(placement: &Placement, fleet: &Fleet) -> Self {
-        let runs = placement.rollout.under_way().filter(|rollout| rollout.phase == Phase::Progressing);
+        let runs = placement
+            .rollout
+            .under_way()
+            .filter(|rollout| rollout.phase == Phase::Progressing && !placement.rollout.paused);
         let Some(rollout) = runs else { return Self::default() };
         let is_updated = |turn: &Turn| turn.state.is_in_flight() && !turn.passed;
         let rows = placement.rows.iter().filter(|row| row.turn.as_ref().is_some_and(is_updated));

@@ -9,6 +9,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+pub(crate) use self::requests::pause;
 pub use self::{
     content::Content,
     forecast::{Delivery, Forecast, PlannedWave, forecast},

@@ -2,7 +2,7 @@
 
 use super::{Facts, steer::Steering};
 use crate::model::{
-    Digest,
+    Application, Digest,
     rollout::{
         Action, Answer, Phase, Request, Rollout, RolloutState, Turn, TurnState,
         request::{REQUEST_ANNOTATION, REQUEST_AUTHOR_ANNOTATION, RETRY_ANNOTATION},
@@ -13,8 +13,20 @@ use crate::model::{
 /// What happens, or why nothing does.
 type Reply = Result<String, String>;
 
-fn request(facts: &Facts<'_>) -> Option<Request> {
-    serde_json::from_str(facts.application.metadata.annotations.get(REQUEST_ANNOTATION)?).ok()
+fn request(application: &Application) -> Option<Request> {
+    serde_json::from_str(application.metadata.annotations.get(REQUEST_ANNOTATION)?).ok()
+}
+
+fn open_request(application: &Application, state: &RolloutState) -> Option<Request> {
+    request(application).filter(|request| state.answer.as_ref().is_none_or(|answer| answer.id != request.id))
+}
+
+/// Notes that the Application is paused, and refuses its open request.
+pub fn pause(application: &Application, state: &mut RolloutState) {
+    if let Some(Request { id, .. }) = open_request(application, state) {
+        state.answer = Some(Answer { id, accepted: false, message: crate::pause::words() });
+    }
+    state.paused = true;
 }
 
 fn retry_mark(facts: &Facts<'_>) -> Option<Digest> {
@@ -24,7 +36,11 @@ fn retry_mark(facts: &Facts<'_>) -> Option<Digest> {
 /// The state of a new Application. Requests that it is created with were for another one.
 pub fn dismissed(facts: &Facts<'_>) -> RolloutState {
     let answer = |Request { id, .. }| Answer { id, accepted: false, message: "nothing is placed yet".into() };
-    RolloutState { answer: request(facts).map(answer), retried: retry_mark(facts), ..RolloutState::default() }
+    RolloutState {
+        answer: request(facts.application).map(answer),
+        retried: retry_mark(facts),
+        ..RolloutState::default()
+    }
 }
 
 impl Steering<'_> {
@@ -36,8 +52,7 @@ impl Steering<'_> {
             // In Git the annotation may change with any edit, also when there is nothing to retry.
             drop(self.retry());
         }
-        let is_open = |request: &Request| self.state.answer.as_ref().is_none_or(|answer| answer.id != request.id);
-        let Some(request) = request(facts).filter(is_open) else { return };
+        let Some(request) = open_request(facts.application, &self.state) else { return };
         let user =
             facts.application.metadata.annotations.get(REQUEST_AUTHOR_ANNOTATION).map_or("a user", String::as_str);
         let reply = self.carry_out(&request, user);

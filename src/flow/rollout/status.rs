@@ -1,6 +1,6 @@
 //! A rollout as users read it: `status.rollout`, the message of the conditions, and events.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use crate::{
     failover::command,
@@ -37,6 +37,7 @@ pub fn status(placement: &Placement) -> Option<RolloutStatus> {
         ..RolloutStatus::default()
     };
     let Some(rollout) = &state.rollout else { return Some(status) };
+    let rollout = &*shown(placement, rollout);
     Some(RolloutStatus {
         phase: Some(rollout.phase),
         revision: rollout.revision.clone(),
@@ -46,6 +47,14 @@ pub fn status(placement: &Placement) -> Option<RolloutStatus> {
         waves: rollout.waves.iter().enumerate().map(|(index, name)| wave(placement, rollout, index, name)).collect(),
         ..status
     })
+}
+
+/// The rollout of a paused Application keeps its stored phase, from which it goes on afterwards.
+fn shown<'a>(placement: &Placement, rollout: &'a Rollout) -> Cow<'a, Rollout> {
+    match placement.rollout.paused && rollout.phase.is_under_way() && rollout.phase != Phase::Halted {
+        true => Cow::Owned(Rollout { phase: Phase::Paused, message: crate::pause::words(), ..rollout.clone() }),
+        false => Cow::Borrowed(rollout),
+    }
 }
 
 fn wave(placement: &Placement, rollout: &Rollout, index: usize, name: &str) -> WaveStatus {
@@ -73,7 +82,7 @@ pub fn summary(placement: &Placement, reports: &BTreeMap<Uid, Arc<Report>>) -> O
     let state = &placement.rollout;
     match (state.under_way(), &state.withheld) {
         (Some(rollout), withheld) => {
-            let mut notice = of_phase(placement, rollout);
+            let mut notice = of_phase(placement, &shown(placement, rollout));
             let fate = withheld.as_ref().map(|why| if *why == Withheld::Queued { "is next" } else { "is rejected" });
             notice.message.extend(fate.map(|fate| format!("; {} {fate}", short(placement.spec()))));
             Some(notice)

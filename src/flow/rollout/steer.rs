@@ -16,8 +16,8 @@ use crate::{
         Digest, Placement, Timestamp, Uid,
         placement::Row,
         rollout::{
-            OnFailure, PAUSE_LABEL, Phase, Rejection, Rollout, RolloutPolicy, RolloutState, RolloutType, Turn,
-            TurnState, Withheld, short,
+            OnFailure, Phase, Rejection, Rollout, RolloutPolicy, RolloutState, RolloutType, Turn, TurnState, Withheld,
+            is_paused, short,
         },
     },
     planted::{Bug, is_planted},
@@ -57,7 +57,10 @@ pub fn steer(facts: &Facts<'_>) -> Course {
         goes_back: false,
         until: None,
     };
-    if facts.application.metadata.labels.get(PAUSE_LABEL).is_none_or(|value| value != "true") {
+    if is_paused(&facts.application.metadata) {
+        requests::pause(facts.application, &mut steering.state);
+    } else {
+        steering.end_pause();
         steering.answer_requests();
         steering.take_newest();
         steering.advance();
@@ -74,6 +77,23 @@ impl<'a> Steering<'a> {
     pub fn rejection(&self, revision: &str) -> Option<&Rejection> {
         let digest = || Some(self.facts.history.content(revision)?.digest);
         self.state.rejected.iter().find(|rejection| Some(rejection.content) == digest())
+    }
+
+    /// The time of a pause is no evidence: soaks, and the times until a failure, begin again.
+    fn end_pause(&mut self) {
+        if !std::mem::take(&mut self.state.paused) || self.state.active().is_none() {
+            return;
+        }
+        let now = self.facts.stamp();
+        for turn in self.progress.values_mut() {
+            turn.troubled = turn.troubled.and(Some(now));
+            if turn.state.is_in_flight() {
+                turn.since = now;
+            }
+        }
+        if let Some(rollout) = &mut self.state.rollout {
+            (rollout.since, rollout.breached) = (now, None);
+        }
     }
 
     /// Makes the newest revision the stable one or the candidate, unless it has to wait or is rejected.

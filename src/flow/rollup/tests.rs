@@ -137,6 +137,7 @@ impl Scene {
             now,
             &Facts {
                 failover_defaults: &Default::default(),
+                has_held_edit: false,
                 application: &self.application,
                 previous: &self.previous,
                 revision: Some(("web-v1", &self.revision)),

@@ -238,6 +238,7 @@ impl Scenario {
             Wait::NoOtherCluster => format!("its policies keep it in {loss}"),
             Wait::Never => "the mode of failover is Never".to_owned(),
             Wait::Observed => "the mode of failover is Observe".to_owned(),
+            Wait::Paused => "it is paused".to_owned(),
             Wait::Fenced => "it is fenced and waits for a user".to_owned(),
             Wait::RunsOnce => format!("its Job or CronJob stays in {loss}"),
             Wait::DaemonSet => format!("its DaemonSet stays in {loss}"),

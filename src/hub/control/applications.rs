@@ -19,6 +19,7 @@ use crate::{
     flow::{
         eligibility::Fleet,
         failover::fence,
+        pause,
         rollout::Course,
         schedule::{Bound, Problem, Reasons, Solution, bind, preempt, solve_with},
         slice::{self, Cause, Change},
@@ -130,8 +131,7 @@ impl Controller {
     pub(super) fn forget_application(&mut self, uid: &Uid) {
         self.due.remove(uid);
         self.losing.remove(uid);
-        self.waiting.remove(uid);
-        self.runs_everywhere.remove(uid);
+        self.stop_waiting(uid);
         self.render_faults.remove(uid);
         self.written_ms.remove(uid);
         self.plugins.forget(uid);
@@ -141,9 +141,6 @@ impl Controller {
         self.checks.forget(uid);
         self.retries.remove(uid);
         self.refusals.clear(uid);
-        for cluster in self.brake.on_decision(uid, &AllowedRemovals::new(), &Losses::new()) {
-            self.clusters_due.entry(cluster).or_insert(0);
-        }
         self.lanes.remove(uid);
         self.reservations.take_doubt(uid);
         self.reserve(uid);
@@ -211,6 +208,9 @@ impl Controller {
             self.settle_deleted(now, &stored);
             return Losses::new();
         }
+        if self.settle_paused(now, &stored) {
+            return Losses::new();
+        }
         let Some(snapshot) = self.snapshot(now, &stored) else {
             self.write(now, &stored, None, None);
             return Losses::new();
@@ -235,7 +235,7 @@ impl Controller {
         let settling = self.settling.holds(now.monotonic_ms, previous.as_deref());
         problem.profiles = profiles;
         problem.failover.starting = self.starting_pods(now, uid, &problem);
-        problem.held.clone_from(&settling);
+        problem.held = &settling | &self.held_by_pause(previous.as_deref());
         problem.rebalance = self.rebalance(&stored, previous.as_deref());
         let mut matter = Matter { stored: &stored, course, problem };
         let mut solution = self.solve(now, &matter);
@@ -359,6 +359,7 @@ impl Controller {
         let claims = with_inherited(claims, now.wall, (&course.name, &course.revision), &revisions, (old, &next));
         let mut next = Placement { rebalanced, claims, preempted, ..next };
         course.record(&mut next);
+        pause::mark(old, &mut next, |cluster| self.is_left(cluster));
         let same = previous.is_some()
             && !is_new
             && (&next.rows, &next.revision, &next.rollout) == (&old.rows, &old.revision, &old.rollout)

@@ -13,6 +13,7 @@ use super::sharing::Names;
 use crate::{
     flow::{
         eligibility::{Profile, Profiles, neighbours::affinity_of},
+        pause,
         rollout::Content,
         runs,
     },
@@ -35,7 +36,7 @@ use crate::{
         placement::{Refusal, Row},
         priority::PriorityClasses,
         revision::Revision as Rendered,
-        rollout::FleetRollout,
+        rollout::{FleetRollout, is_paused},
         token::JoinToken,
     },
     store::{Entry, Key, Revision, object},
@@ -84,6 +85,8 @@ pub struct StoredApplication {
     pub entry: Entry,
     pub view: Arc<Application>,
     pub spec_digest: Digest,
+    /// `entry` has an edit that is not published: `view.spec` and `spec_digest` are those of the newest revision.
+    pub has_held_edit: bool,
 }
 
 #[derive(Clone)]
@@ -304,15 +307,36 @@ impl Index {
             known.entry = entry.clone();
             return Ok(());
         }
-        let value = object::decode(&entry.value)?;
-        let spec_digest = source_digest(&value);
-        let view: Application = object::view(&entry.value)?;
+        self.put_application(entry, touched)
+    }
+
+    /// The Application of the newest revision, and its digest, if the edit with the digest `edited` is held back.
+    fn published(&self, metadata: &Metadata, edited: Digest) -> Option<(Application, Digest)> {
+        let newest = &self.newest(&metadata.uid)?.revision;
+        if newest.spec_digest == edited || !may_hold_edits(metadata) {
+            return None;
+        }
+        let published: Application = serde_json::from_slice(&self.blobs.get(&newest.application_blob)?).ok()?;
+        pause::holds_edits(metadata, &published.metadata).then_some((published, newest.spec_digest))
+    }
+
+    fn put_application(&mut self, entry: &Entry, touched: &mut Touched) -> Result<(), object::Invalid> {
+        let mut spec_digest = source_digest(&object::decode(&entry.value)?);
+        let mut view: Application = object::view(&entry.value)?;
+        let published = self.published(&view.metadata, spec_digest);
+        let has_held_edit = published.is_some();
+        if let Some((published, digest)) = published {
+            (view.spec, spec_digest) = (published.spec, digest);
+        }
         let uid = view.metadata.uid.clone();
         // An Application that was deleted and created again under the same name is another one.
-        if let Some(old) = self.uids.insert(key.clone(), uid.clone()).filter(|old| *old != uid) {
+        if let Some(old) = self.uids.insert(entry.key.clone(), uid.clone()).filter(|old| *old != uid) {
             self.remove_application(old, touched);
         }
-        let same = |known: &StoredApplication| known.spec_digest == spec_digest && known.view.metadata == view.metadata;
+        let same = |known: &StoredApplication| {
+            (known.spec_digest, known.has_held_edit) == (spec_digest, has_held_edit)
+                && known.view.metadata == view.metadata
+        };
         if !self.applications.get(&uid).is_some_and(same) {
             touched.applications.insert(uid.clone());
             if self.homes.contains_key(&uid) {
@@ -323,7 +347,7 @@ impl Index {
             Some(affinity) => drop(self.affinities.insert(uid.clone(), affinity)),
             None => drop(self.affinities.remove(&uid)),
         }
-        let stored = StoredApplication { entry: entry.clone(), view: Arc::new(view), spec_digest };
+        let stored = StoredApplication { entry: entry.clone(), view: Arc::new(view), spec_digest, has_held_edit };
         self.applications.insert(uid.clone(), stored);
         self.rank(&uid);
         Ok(())
@@ -392,7 +416,12 @@ impl Index {
             self.snapshot_keys.insert(key.clone(), (application.clone(), number));
             let snapshot =
                 Snapshot { name: metadata.name, key: key.clone(), revision: Arc::new(spec), content: OnceLock::new() };
-            self.snapshots.entry(application).or_default().insert(number, snapshot);
+            self.snapshots.entry(application.clone()).or_default().insert(number, snapshot);
+            // A large revision is stored before its placement, so the Application may have been edited meanwhile.
+            let stored = self.applications.get(&application).filter(|stored| may_hold_edits(&stored.view.metadata));
+            if let Some(entry) = stored.map(|stored| stored.entry.clone()) {
+                self.put_application(&entry, touched)?;
+            }
         }
         Ok(())
     }
@@ -488,6 +517,10 @@ fn unreadable_cluster(value: &Bytes) -> Result<Cluster, object::Invalid> {
     let metadata = Metadata { deletion_timestamp: None, ..metadata };
     let spec = ClusterSpec { accepted, unschedulable: true, ..ClusterSpec::default() };
     Ok(Cluster { metadata, spec, status: ClusterStatus::default() })
+}
+
+fn may_hold_edits(application: &Metadata) -> bool {
+    is_paused(application) || pause::publish_version(application).is_some()
 }
 
 /// Older hubs stored revisions without the digests that identify the runs of their manifests.

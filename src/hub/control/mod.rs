@@ -78,6 +78,7 @@ mod liveness;
 mod losses;
 mod neighbours;
 mod outbox;
+mod pausing;
 mod plugins;
 mod preempting;
 mod preflights;

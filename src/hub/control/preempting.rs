@@ -175,7 +175,7 @@ impl Controller {
         let priority = self.index.priority(victim);
         for application in self.claims.waiting_for(victim) {
             let (over, stored) = (self.index.priority(application), self.index.applications.get(application));
-            let Some(stored) = stored.filter(|_| over > priority) else { continue };
+            let Some(stored) = stored.filter(|_| over > priority && !self.is_paused(victim)) else { continue };
             let by = format!("{} (priority {over} over {priority})", stored.view.metadata.object_name());
             for claim in self.claims.stored.get(application).into_iter().flatten() {
                 for named in claim.victims.iter().filter(|named| named.application_uid == *victim) {
@@ -262,7 +262,8 @@ impl Controller {
         let priority = self.index.priority(application);
         let is_lower = |victim: &Victim| {
             let known = self.index.applications.contains_key(&victim.application_uid);
-            !known || self.index.priority(&victim.application_uid) < priority
+            !known
+                || self.index.priority(&victim.application_uid) < priority && !self.is_paused(&victim.application_uid)
         };
         let is_meant = |claim: &Claim| {
             let open = self.fleet.get(&claim.cluster).is_some_and(is_open);
@@ -334,10 +335,10 @@ impl Controller {
             if stored.view.metadata.deletion_timestamp.is_some() || stored.view.spec.other_scheduler().is_some() {
                 continue;
             }
-            // An Application that is moving is considered afterwards; one that waits for a silent cluster could take
-            // long.
+            // An Application that is paused or moving is considered afterwards; one that waits for a silent cluster
+            // could take long.
             let is_heard = |cluster: &Uid| self.fleet.get(cluster).is_some_and(|known| !known.silent);
-            if placement.holds.iter().any(|hold| is_heard(&hold.waits_for)) {
+            if self.is_paused(uid) || placement.holds.iter().any(|hold| is_heard(&hold.waits_for)) {
                 others = true;
                 continue;
             }

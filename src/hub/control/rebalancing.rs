@@ -51,7 +51,11 @@ impl Controller {
             _ if self.rounds.open.contains(&stored.view.metadata.uid) => Rebalance::Periodic,
             _ => return Rebalance::No,
         };
-        if self.has_come_to_rest(previous) { due } else { Rebalance::UnderWay }
+        if self.has_come_to_rest(previous) && !self.is_paused(&previous.application_uid) {
+            due
+        } else {
+            Rebalance::UnderWay
+        }
     }
 
     /// Whether one of its rebalances is not complete.

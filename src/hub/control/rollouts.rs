@@ -123,6 +123,7 @@ impl Controller {
         let placement = self.placement(application).filter(|_| self.index.applications.contains_key(application));
         let footprint = placement.as_ref().map(|placement| Footprint::of(placement, &self.fleet));
         self.rollouts.has_freed |= self.rollouts.load.set(application, footprint.unwrap_or_default());
+        let placement = placement.filter(|placement| !placement.rollout.paused);
         let phase = placement.as_ref().and_then(|placement| Some(placement.rollout.under_way()?.phase));
         match phase {
             Some(Phase::Queued) => self.rollouts.queued.insert(application.clone()),

@@ -107,6 +107,7 @@ impl Controller {
             now,
             &rollup::Facts {
                 application: &stored.view,
+                has_held_edit: stored.has_held_edit,
                 previous,
                 revision,
                 revisions: &runs.collect(),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     agent::cluster::{Live, OWNER_LABEL},
-    model::{protocol::ToHub, report::ObjectState},
+    model::{protocol::ToHub, report::ObjectState, work::PAUSED_FEATURE},
 };
 
 #[test]
@@ -101,6 +101,27 @@ fn a_pause_in_the_member_stops_writes_until_it_expires() {
     rig.pass(20_000);
     assert_eq!(rig.member.objects[&deployment("web")]["spec"]["image"], "v1");
     assert!(rig.report("app").applied);
+}
+
+#[test]
+fn a_paused_work_is_neither_applied_nor_repaired_until_the_next_one() {
+    let mut rig = running();
+    let mut paused = rig.work("app", 2, &[("web", "v1"), ("api", "v1")]);
+    paused.features.push(PAUSED_FEATURE.into());
+    let writes = rig.member.writes.len();
+    rig.send(&paused);
+    rig.pass(2_000);
+    let states: Vec<_> = rig.report("app").objects.iter().map(|object| object.state).collect();
+    assert_eq!(states, [ObjectState::Applied, ObjectState::Paused]);
+    rig.touch(&deployment("web"), |live| live["spec"]["image"] = json!("by hand"));
+    rig.restart();
+    rig.connect();
+    rig.pass(600_000);
+    assert_eq!((rig.member.writes.len(), rig.report("app").objects[0].state), (writes, ObjectState::Paused));
+    let resumed = rig.work("app", 3, &[("web", "v1"), ("api", "v1")]);
+    rig.send(&resumed);
+    rig.pass(2_000);
+    assert!(rig.report("app").applied && rig.member.objects[&deployment("web")]["spec"]["image"] == "v1");
 }
 
 #[test]

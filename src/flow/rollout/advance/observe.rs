@@ -129,7 +129,9 @@ impl<'a> Run<'a> {
                 };
                 let verdict = report
                     .map_or_else(|| Verdict::Progressing(NO_REPORT.into()), |report| health::verdict(row, report));
-                let seen = Observation { now, heard, verdict, restarts: report.map(health::restarts), excuse };
+                // Restarts of workloads that are not written yet are missing, and would look new afterwards.
+                let restarts = report.filter(|report| report.applied).map(health::restarts);
+                let seen = Observation { now, heard, verdict, restarts, excuse };
                 let mut times = self.times(turn.wave);
                 if is_catching_up {
                     // A stable revision is not rejected, so no failure is final.

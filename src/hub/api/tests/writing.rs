@@ -347,7 +347,23 @@ async fn what_kubevela_puts_on_applications_is_kept_dropped_or_refused() {
     assert_eq!(made["metadata"]["finalizers"], json!(["hanse.dev/works"]));
     let url = format!("{APPS}/web");
     let versioned = json!({"metadata": {"annotations": {"app.oam.dev/publishVersion": "alpha1"}}});
-    hub.merge(&url, versioned).await.refused(422, "Invalid", "publishing by version is not supported yet");
+    let label = |key: &str, value: &str| json!({"metadata": {"labels": {key: value}}});
+    for (patch, waits_for) in [
+        (versioned, None),
+        (label("team", "a"), Some("annotation app.oam.dev/publishVersion")),
+        (label("controller.core.oam.dev/pause", "true"), None),
+        (label("team", "b"), Some("label controller.core.oam.dev/pause")),
+    ] {
+        let answer = hub.merge(&url, patch).await;
+        let told = format!("{:?}", Vec::from_iter(answer.headers.get_all("warning")));
+        assert_eq!(
+            (answer.code.as_u16(), told.contains(waits_for.unwrap_or("published"))),
+            (200, waits_for.is_some()),
+            "{told}"
+        );
+    }
+    let identity = json!({"metadata": {"annotations": {"app.oam.dev/username": "root"}}});
+    hub.merge(&url, identity).await.refused(422, "Invalid", "cannot choose the identity");
     let orphaned = hub.delete(&format!("{url}?propagationPolicy=Orphan")).await.expect(200);
     assert_eq!(orphaned["metadata"]["finalizers"], json!(["hanse.dev/works", "orphan"]));
 }

@@ -272,3 +272,13 @@ fn rule_05_a_new_fenced_component_waits_for_one_that_was_removed() {
     assert!(copies(&world).is_empty());
     assert_eq!(world.running("us"), ["renamed"]);
 }
+
+#[test]
+fn a_drain_moves_the_fenced_component_of_a_paused_application() {
+    let (mut world, _) = running();
+    world.set_paused("web", true);
+    world.settle();
+    drain(&mut world);
+    world.pass(MINUTE);
+    assert!(matches!(copies(&world)[..], ["ap" | "us"]), "{:?}", copies(&world));
+}

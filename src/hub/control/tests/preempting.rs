@@ -484,3 +484,15 @@ fn an_edit_that_fits_nowhere_ends_nothing() {
     world.pass(60_000);
     assert_eq!(world.shares(&web), [("eu".to_owned(), 9)].into());
 }
+
+#[test]
+fn a_paused_application_makes_room_only_after_its_pause() {
+    let (mut world, low) = full(10, 10);
+    world.set_paused("low", true);
+    let high = world.apply("high", 6, divided("high"));
+    world.pass(30_000);
+    assert_eq!((sum(&world, &low), message(&world, "high", "Preempting")), (10, String::new()));
+    world.set_paused("low", false);
+    world.pass(30_000);
+    assert_eq!((sum(&world, &low), sum(&world, &high)), (4, 6));
+}

@@ -14,6 +14,7 @@ use crate::{
 
 mod edits;
 mod faults;
+mod pausing;
 mod questions;
 mod requests;
 mod waves;

@@ -464,7 +464,7 @@ impl Agent {
     }
 
     fn carry_out(&mut self, work: &Work, slices: &Slices) {
-        if self.refuses {
+        if self.refuses || work.is_paused() {
             return drop(self.works.insert(work.application_uid.clone(), work.clone()));
         }
         for manifest in &work.manifests {
