@@ -7,6 +7,7 @@ use super::{
     content::Difference,
     health::{self, Times, after},
     load::{BEGINNING_MAX, Slot},
+    waves::is_scaled_to_zero,
 };
 use crate::{
     eligibility::Candidate,
@@ -299,7 +300,8 @@ impl<'a> Run<'a> {
         }
         let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave));
         let is_next = |turn: &Turn| can_test(turn) && gate.is_none_or(|gate| turn.wave < gate);
-        let next = self.members.iter_mut().map(|member| &mut member.turn).filter(|turn| is_next(turn));
+        let running = self.members.iter_mut().filter(|member| !is_scaled_to_zero(member.row));
+ let next = running.map(|member| &mut member.turn).filter(|turn| is_next(turn));
         if let Some(turn) = next.min_by_key(|turn| turn.wave) {
             turn.wave = wave;
             return Ok(());
@@ -333,7 +335,9 @@ impl<'a> Run<'a> {
                 self.rollout.first = Some(row.cluster.clone());
             }
             free = free.saturating_sub(1);
-            let Member { turn, report, .. } = &mut self.members[index];
+            let Member { turn, report, row, .. } = &mut self.members[index];
+            // The failure of a superseded candidate is no excuse for this one.
+            turn.was_broken &= self.facts.is_same(&row.revision, &self.rollout.from);
             (turn.granted, turn.wave, turn.restarts) = (true, turn.wave.min(wave), report.map_or(0, health::restarts));
             health::enter(turn, self.facts.now, TurnState::Updating, observe::NO_REPORT.into());
             // No report comes if the candidate finds no room there.

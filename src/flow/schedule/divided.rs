@@ -129,6 +129,9 @@ impl<'a> Solver<'a> {
         let open = |slot: Slot| Part { slot, status: Eligibility::Eligible, why: None };
         let mut parts: Vec<Part> = parts.into_values().chain(listed.slots.into_iter().map(open)).collect();
         parts.sort_unstable_by_key(|part| part.slot.id);
+        if self.problem.is_for_next_clusters(&component.name) {
+            parts.iter_mut().filter(|part| part.slot.current > 0).for_each(|part| part.slot.room = 0);
+        }
         for part in &mut parts {
             let id = part.slot.id as usize;
             let held = part.slot.current > 0 && self.problem.held.contains(self.fleet.uid(part.slot.id));

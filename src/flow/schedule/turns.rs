@@ -16,7 +16,7 @@ use crate::{
         Fleet,
         policies::{Policies, Spread},
     },
-    model::{Uid, placement::Share, revision::RenderedComponent},
+    model::{Placement, Uid, placement::Share, revision::RenderedComponent},
 };
 
 /// Which clusters may take the revision that is placed; [`crate::rollout`] says so.
@@ -55,6 +55,27 @@ impl Problem {
         self.stable().is_some_and(|stable| stable.iter().all(|known| known.name != component))
     }
 
+    /// Whether more replicas of a component are for the clusters that take the candidate with this decision. Otherwise the
+    /// first clusters would get a part of every increase of a new total.
+    pub(super) fn is_for_next_clusters(&self, component: &str) -> bool {
+        let mut rows = self.previous.iter().flat_map(|previous| &previous.rows);
+        self.is_new(component)
+            && rows.any(|row| self.running.revisions.contains_key(&row.revision) && self.waits_with(&row.cluster).is_none() && !row.only_removes())
+    }
+
+    /// The part of the Application that has its turn, and the whole: in replicas of a total if there is one, else in clusters.
+    fn updated_share(&self, turns: &Turns, previous: &Placement, policies: &Policies) -> (u64, u64) {
+        let in_replicas = |stable: &RenderedComponent| {
+            let newest = self.components.iter().find(|known| known.name == stable.name).unwrap_or(stable);
+            let all = u64::from(newest.replicas.as_ref()?.count);
+            let waiting = previous.counts(&stable.name).into_iter().filter(|(cluster, _)| turns.keeps.contains_key(cluster));
+            let waiting: u64 = waiting.map(|(_, count)| u64::from(count)).sum();
+            (policies.spread(&stable.name).1 == Spread::Divided && waiting < all).then(|| (all - waiting, all))
+        };
+        let in_clusters = (turns.takes.len() as u64, (turns.takes.len() + turns.keeps.len()) as u64);
+        self.stable().unwrap_or_default().iter().find_map(in_replicas).unwrap_or(in_clusters)
+    }
+
     /// The total of a new component grows with the clusters that have the candidate.
     pub fn with_growing_totals(mut self) -> Self {
         let Some((turns, previous)) = self.turns.as_ref().zip(self.previous.as_ref()) else { return self };
@@ -62,7 +83,7 @@ impl Problem {
             return self;
         }
         let policies = Policies::read(&self.policies).unwrap_or_default();
-        let (taking, all) = (turns.takes.len() as u64, (turns.takes.len() + turns.keeps.len()) as u64);
+        let (taking, all) = self.updated_share(turns, previous, &policies);
         let mut components = self.components.to_vec();
         for RenderedComponent { name, replicas, .. } in &mut components {
             if let Some(replicas) = replicas
