@@ -301,7 +301,7 @@ impl<'a> Run<'a> {
         let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave));
         let is_next = |turn: &Turn| can_test(turn) && gate.is_none_or(|gate| turn.wave < gate);
         let running = self.members.iter_mut().filter(|member| !is_scaled_to_zero(member.row));
- let next = running.map(|member| &mut member.turn).filter(|turn| is_next(turn));
+        let next = running.map(|member| &mut member.turn).filter(|turn| is_next(turn));
         if let Some(turn) = next.min_by_key(|turn| turn.wave) {
             turn.wave = wave;
             return Ok(());

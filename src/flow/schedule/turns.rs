@@ -60,7 +60,11 @@ impl Problem {
     pub(super) fn is_for_next_clusters(&self, component: &str) -> bool {
         let mut rows = self.previous.iter().flat_map(|previous| &previous.rows);
         self.is_new(component)
-            && rows.any(|row| self.running.revisions.contains_key(&row.revision) && self.waits_with(&row.cluster).is_none() && !row.only_removes())
+            && rows.any(|row| {
+                self.running.revisions.contains_key(&row.revision)
+                    && self.waits_with(&row.cluster).is_none()
+                    && !row.only_removes()
+            })
     }
 
     /// The part of the Application that has its turn, and the whole: in replicas of a total if there is one, else in clusters.
@@ -68,7 +72,8 @@ impl Problem {
         let in_replicas = |stable: &RenderedComponent| {
             let newest = self.components.iter().find(|known| known.name == stable.name).unwrap_or(stable);
             let all = u64::from(newest.replicas.as_ref()?.count);
-            let waiting = previous.counts(&stable.name).into_iter().filter(|(cluster, _)| turns.keeps.contains_key(cluster));
+            let waiting =
+                previous.counts(&stable.name).into_iter().filter(|(cluster, _)| turns.keeps.contains_key(cluster));
             let waiting: u64 = waiting.map(|(_, count)| u64::from(count)).sum();
             (policies.spread(&stable.name).1 == Spread::Divided && waiting < all).then(|| (all - waiting, all))
         };
