@@ -8,6 +8,7 @@ use crate::kinds::APPLICATION;
 #[test]
 fn an_edit_is_made_where_there_is_room_and_the_others_say_why_not() {
     let mut world = World::with(&[("eu", 10), ("us", 10)]);
+    world.shorten_rollouts();
     let web = world.apply("web", 7, divided());
     world.settle();
     let resize = |world: &mut World, cpu: &str| {
@@ -16,7 +17,7 @@ fn an_edit_is_made_where_there_is_room_and_the_others_say_why_not() {
             app["spec"]["policies"] = json!([{"name": "spread", "type": "placement",
                 "properties": {"mode": "Divided", "clusters": ["us"]}}]);
         });
-        world.settle();
+        world.pass(15_000);
     };
     resize(&mut world, "300m");
     let placement = world.placement(&web).expect("a placement");
@@ -41,6 +42,7 @@ fn an_edit_is_made_where_there_is_room_and_the_others_say_why_not() {
 #[test]
 fn rule_03_an_edit_that_needs_more_room_costs_no_replica() {
     let mut world = World::with(&[("ap", 8), ("br", 4), ("cn", 5)]);
+    world.shorten_rollouts();
     let limits =
         json!([{"clusters": ["ap"], "max": 7}, {"clusters": ["br"], "max": 2}, {"clusters": ["cn"], "max": 3}]);
     let policy = |limits: Value| json!([{"name": "p", "type": "placement", "properties": {"mode": "Divided", "limits": limits}}]);

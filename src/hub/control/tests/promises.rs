@@ -110,7 +110,7 @@ proptest! {
         rooms in prop::collection::vec(1i64..40, 1..5),
         (first, second) in (components(), components()),
         states in prop::collection::vec(0u32..9, 4),
-        is_edit in prop::bool::weighted(0.8),
+        (is_edit, in_waves) in (prop::bool::weighted(0.8), prop::bool::weighted(0.3)),
     ) {
         let clusters: Vec<(&str, i64)> = NAMES.into_iter().zip(rooms.iter().copied()).collect();
         let mut world = World::with(&clusters);
@@ -121,7 +121,13 @@ proptest! {
         }
         world.pass(20_000);
         let name = if is_edit { "old" } else { "new" };
-        let application = application(name, &second, &other_policies.unwrap_or(policies));
+        // If pods change their size, or components come or go, the result of a rollout depends on the timing of its waves.
+        let scaled = first.iter().zip(second.iter().cycle()).map(|(old, new)| (new.0, old.1));
+        let second = if in_waves { scaled.collect() } else { second };
+        let mut application = application(name, &second, &other_policies.unwrap_or(policies));
+        application["spec"]["components"][0]["properties"]["image"] = "next".into();
+        world.set_rollouts(if in_waves { json!({"soak": "0s"}) } else { json!({"type": "AllAtOnce"}) });
+        world.settle();
         let told = plan(&mut world, &application);
         let uid = apply(&mut world, name, application);
         world.pass(30_000);

@@ -139,6 +139,11 @@ impl Story {
 }
 
 impl World {
+    /// Rollouts take seconds.
+    pub fn shorten_rollouts(&mut self) {
+        self.set_rollouts(json!({"soak": "0s", "failAfter": "1s"}));
+    }
+
     /// Sets `spec.rollout` of the FleetPolicy.
     pub fn set_rollouts(&mut self, rollout: Value) {
         self.put(&FLEET_POLICY, "", "default", json!({"metadata": {"name": "default"}, "spec": {"rollout": rollout}}));

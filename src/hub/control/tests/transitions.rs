@@ -99,6 +99,7 @@ proptest! {
     #[test]
     fn the_rules_of_the_model_hold_in_random_stories(rooms in prop::array::uniform3(3i64..16), story in story()) {
         let mut world = World::with(&Vec::from_iter(NAMES.into_iter().zip(rooms)));
+world.shorten_rollouts();
         let web = world.apply("web", 8, divided());
         let mut run = Run { world, web, wanted: 8 };
         run.pass(3_000, None);

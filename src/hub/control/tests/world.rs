@@ -532,7 +532,7 @@ impl Agent {
                     replicas: Some(replicas),
                     scaled: self.scales,
                     restarts: self.restarts,
-                    fault: fault(&manifest.object),
+                    fault: fault(&manifest.object).filter(|_| replicas.desired > 0),
                     workloads: if workloads.len() > 1 { workloads } else { Vec::new() },
                     ..ComponentReport::default()
                 });

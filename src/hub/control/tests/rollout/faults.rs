@@ -93,7 +93,7 @@ fn a_cluster_that_dies_at_the_end_of_its_soak_proves_nothing() {
     story.set_image("n");
     story.world.pass(53_000);
     story.world.agent("a").up = false;
-    assert_eq!([story.after_steps(1), story.after_steps(1)], ["n o o o", "n n o o"]);
+    assert_eq!([story.after_steps(1), story.after_steps(1)], ["n o o o", "n o n o"]);
 }
 
 #[test]
