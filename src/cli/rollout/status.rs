@@ -14,7 +14,7 @@ use crate::{
         terminal::{self, LiveText, print_line},
         waiting::Watched,
     },
-    kinds::{APPLICATION, application::source_digest},
+    kinds::{APPLICATION, application::source_digest, oam::PUBLISHED},
     model::{
         Conditions, ObjectName, Timestamp, parse_duration,
         rollout::{ClusterProgress, Phase, RolloutStatus, TurnState, WaveStatus, short},
@@ -92,8 +92,10 @@ impl Progress {
         let (status, mut rollout) = (&application["status"], status_of(application)?);
         let conditions = Conditions::deserialize(&status["conditions"]).unwrap_or_default();
         let newest = status["latestRevision"]["name"].as_str().unwrap_or_default();
+        let held = conditions.get(PUBLISHED);
         // Labels and annotations make a revision too, and do not change the generation.
-        let is_rendered = status["latestRevision"]["revisionHash"] == source_digest(application).short();
+        let is_rendered =
+            held.is_some() || status["latestRevision"]["revisionHash"] == source_digest(application).short();
         let is_observed = status["observedGeneration"] == application["metadata"]["generation"];
         let ready =
             conditions.get("Ready").filter(|ready| is_observed && (is_rendered || ready.reason == "RenderFailed"));
@@ -123,7 +125,13 @@ impl Progress {
                 }
             }
         };
-        Ok(Self { succeeded, headline: format!("{name}: {words}"), rollout })
+        // The outcome of an edit that is held back is still open.
+        let note = held.map(|held| format!("; {}", held.message)).unwrap_or_default();
+        Ok(Self {
+            succeeded: succeeded.filter(|_| held.is_none()),
+            headline: format!("{name}: {words}{note}"),
+            rollout,
+        })
     }
 
     /// With more than `clusters_max` clusters, only those that are being updated or in trouble are listed.

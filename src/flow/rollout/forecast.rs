@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Course, History, advance, content::Difference, steer::why_not_back};
 use crate::{
     failover::command,
+    kinds::oam::not_published,
     model::{
         Placement,
         rollout::{MetricGate, Phase, Rollout, RolloutPolicy, Withheld, short},
@@ -34,6 +35,8 @@ pub enum Delivery {
     Waves,
     Queued,
     Rejected,
+    /// By the pause label, or until a new publish version.
+    Held,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +52,11 @@ pub struct PlannedWave {
 }
 
 impl Forecast {
+    /// For an edit that makes no revision yet.
+    pub fn held(is_paused: bool) -> Self {
+        Self::new(Delivery::Held, format!("the edit {}", not_published(is_paused)))
+    }
+
     fn new(delivery: Delivery, message: String) -> Self {
         Self { delivery, message, waves: Vec::new(), metric: None, no_rollback: None }
     }

@@ -311,7 +311,7 @@ impl Index {
     }
 
     /// The Application of the newest revision, and its digest, if the edit with the digest `edited` is held back.
-    fn published(&self, metadata: &Metadata, edited: Digest) -> Option<(Application, Digest)> {
+    pub fn published(&self, metadata: &Metadata, edited: Digest) -> Option<(Application, Digest)> {
         let newest = &self.newest(&metadata.uid)?.revision;
         if newest.spec_digest == edited || !may_hold_edits(metadata) {
             return None;

@@ -84,8 +84,9 @@ impl Controller {
                 let snapshot = rendered(application)?;
                 let previous = uid.as_ref().and_then(|uid| self.placement(uid));
                 let mut courses = self.courses(now, application, &snapshot, previous.as_ref());
-                let forecast =
-                    previous.as_ref().and_then(|previous| self.forecast(&snapshot, previous, &courses.newest));
+                let forecast = previous
+                    .as_ref()
+                    .and_then(|previous| self.forecast(application, &snapshot, previous, &courses.newest));
                 // A plan shows where the replicas are when the rollout has ended.
                 if forecast.as_ref().is_none_or(|forecast| forecast.delivery != Delivery::Rejected) {
                     courses.newest = Course::at_once((&snapshot.name, &snapshot.revision), &application.spec.policies);

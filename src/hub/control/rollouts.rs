@@ -14,7 +14,7 @@ use crate::{
         Application, Now, Placement, Policy, Uid,
         application::ApplicationSpec,
         revision::Revision,
-        rollout::{Phase, RolloutPolicy},
+        rollout::{PAUSE_LABEL, Phase, RolloutPolicy, is_paused},
     },
 };
 
@@ -110,9 +110,24 @@ impl Controller {
         Courses { newest: rollout::steer(&facts), last: last() }
     }
 
-    /// How the revision `newest` would reach the clusters on this course.
-    pub(super) fn forecast(&self, newest: &Snapshot, previous: &Placement, course: &Course) -> Option<Forecast> {
+    /// How an edit, rendered as `newest`, would reach the clusters on this course.
+    pub(super) fn forecast(
+        &self,
+        edit: &Application,
+        newest: &Snapshot,
+        previous: &Placement,
+        course: &Course,
+    ) -> Option<Forecast> {
         let application = &previous.application_uid;
+        let mut metadata = edit.metadata.clone();
+        metadata.uid = application.clone();
+        // A label that the manifest does not have stays when the manifest is applied.
+        if previous.rollout.paused {
+            metadata.labels.entry(PAUSE_LABEL.into()).or_insert_with(|| "true".into());
+        }
+        if let Some((published, _)) = self.index.published(&metadata, newest.revision.spec_digest) {
+            return (published.spec != edit.spec).then(|| Forecast::held(is_paused(&metadata)));
+        }
         let history = Revisions { index: &self.index, application, newest, content: OnceCell::new() };
         let policy = RolloutPolicy::of(&course.policies, &self.index.rollout_settings.defaults);
         rollout::forecast(&history, (previous, course), &policy, self.settings.grace_ms)

@@ -10,6 +10,8 @@ use crate::{
         whatif::account::Account,
     },
     hub::control::tests::inquiries::{ask, explain},
+    kinds::APPLICATION,
+    model::rollout::PAUSE_LABEL,
     wire::Asked,
 };
 
@@ -46,6 +48,9 @@ fn a_plan_names_the_waves_that_follow() {
     assert_eq!(deliveries, [Delivery::AtOnce, Delivery::Waves, Delivery::Queued]);
     story.set_image("m");
     assert_eq!(states(&story), ["Serving 1", "RollingOut 3", "Queued 0"]);
+    story.world.edit(&APPLICATION, "default", "web", |web| web["metadata"]["labels"][PAUSE_LABEL] = "true".into());
+    story.world.settle();
+    assert_eq!(plan(&mut story, "k"), Some(Forecast::held(true)));
 }
 
 #[test]
