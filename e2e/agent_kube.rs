@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
+use hanse::agent::capacity::Index;
 use hanse::agent::check;
 use hanse::agent::cluster::kube::KubeCluster;
 use hanse::agent::cluster::{Capacity, Cluster, Deletion, Edit, Live, OWNER_LABEL, Propagation, Rejection};
@@ -16,7 +17,7 @@ use hanse::agent::ledger::secrets::SecretsLedger;
 use hanse::agent::ledger::{Entry, Ledger, Session, Write};
 use hanse::agent::secrets::Secrets;
 use hanse::flow::{diff, observe};
-use hanse::model::report::Health;
+use hanse::model::report::{Fault, Health};
 use hanse::model::{Digest, GroupVersionKind, ObjectName, ObjectRef, Uid, Work};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -416,6 +417,34 @@ fn capacity_counts_nodes_and_pods_with_their_workload_and_trouble() {
     assert!(trouble.starts_with("FailedScheduling: 0/3 nodes are available"), "{trouble}");
     let facts = ground.runtime.block_on(ground.agent.facts()).expect("facts");
     assert!(facts.kubernetes_version.starts_with("v1.") && !facts.system_uid.is_empty(), "{facts:?}");
+}
+
+#[test]
+fn faults_are_those_of_the_present_template() {
+    let (ground, namespace) = (ground(), "port-faults");
+    ground.namespace(namespace);
+    let (mut news, mut index) = (ground.runtime.block_on(async { ground.agent.watch_capacity() }), Index::default());
+    for kind in ["Deployment", "StatefulSet", "DaemonSet"] {
+        let labels = json!({"app": kind});
+        let container = json!({"name": "web", "image": "nginx", "resources": {"requests": {"cpu": "1000"}}});
+        let refused = (kind == "Deployment").then_some(Fault::BadPod);
+        // The pods of the first template fit no node, and admission refuses those of the second.
+        for (class, expected) in [("", Some(Fault::NoNode)), ("absent", refused), ("", Some(Fault::NoNode))] {
+            let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels},
+                "spec": {"priorityClassName": class, "containers": [container]}}});
+            let desired = object(namespace, "apps/v1", kind, &kind.to_lowercase(), json!({"spec": spec}));
+            ground.apply(namespace, &desired).expect("applied");
+            wait::until("the fault of the present template", SOON, || {
+                while let Some(Some(change)) = news.next().now_or_never() {
+                    index.apply(change);
+                }
+                let observed = observe::observe(&ground.get(&reference(&desired)).expect("it is there"));
+                let pods = index.pods_of(&reference(&desired), Some(&observed)).present;
+                (pods.hash.is_some() && pods.fault == expected).then_some(()).ok_or(format!("{kind} {class}: {pods:?}"))
+            });
+        }
+        ground.member.kubectl().namespace(namespace).args(["delete", kind, "--all"]).ok();
+    }
 }
 
 fn entry(generation: u64, application: &'static [u8]) -> Write {
