@@ -8,6 +8,7 @@
 mod admin;
 mod adopt;
 mod agent;
+mod approve;
 mod bench;
 mod cluster;
 mod confirm;
@@ -62,6 +63,7 @@ enum Command {
     Failovers(failovers::Args),
     Failback(failover::Failback),
     Rebalance(rebalance::Args),
+    Approve(approve::Args),
     Confirm(confirm::Args),
     Adopt(adopt::Args),
     Render(render::Args),
@@ -114,6 +116,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Failovers(args) => failovers::run(args).await,
         Command::Failback(args) => failover::back(args).await,
         Command::Rebalance(args) => rebalance::run(args).await,
+        Command::Approve(args) => approve::run(args).await,
         Command::Confirm(args) => confirm::run(args).await,
         Command::Adopt(args) => adopt::run(args).await,
         Command::Render(args) => render::run(args).await,

@@ -9,6 +9,7 @@
 use hanse_model as model;
 
 pub mod application;
+mod approval;
 pub mod cluster;
 mod core;
 pub mod drill;
@@ -42,6 +43,7 @@ use crate::model::{FieldError, GroupVersionKind, Timestamp};
 
 pub static APPLICATION: LazyLock<Kind> = LazyLock::new(application::application);
 pub static APPLICATION_REVISION: LazyLock<Kind> = LazyLock::new(application::application_revision);
+pub static APPROVAL_REQUEST: LazyLock<Kind> = LazyLock::new(approval::approval_request);
 pub static CLUSTER: LazyLock<Kind> = LazyLock::new(cluster::cluster);
 pub static CLUSTER_GRANT: LazyLock<Kind> = LazyLock::new(grant::cluster_grant);
 pub static WORK: LazyLock<Kind> = LazyLock::new(cluster::work);
@@ -69,7 +71,7 @@ pub fn is_system_namespace(namespace: &str) -> bool {
 }
 
 /// Every kind the hub serves, in order of group, then plural.
-pub fn all() -> [&'static Kind; 18] {
+pub fn all() -> [&'static Kind; 19] {
     [
         &EVENT,
         &NAMESPACE,
@@ -78,6 +80,7 @@ pub fn all() -> [&'static Kind; 18] {
         &SELF_SUBJECT_RULES_REVIEW,
         &APPLICATION_REVISION,
         &APPLICATION,
+        &APPROVAL_REQUEST,
         &CLUSTER_GRANT,
         &CLUSTER,
         &DRILL_REVIEW,

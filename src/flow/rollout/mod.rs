@@ -28,6 +28,7 @@ use crate::{
 };
 
 mod advance;
+pub mod approval;
 pub mod content;
 mod forecast;
 mod health;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::sharing::Names;
+use super::{approvals::Approvals, sharing::Names};
 use crate::{
     flow::{
         eligibility::{Profile, Profiles, neighbours::affinity_of},
@@ -23,8 +23,8 @@ use crate::{
         records::{Blobs, Placements, Record, changes_of},
     },
     kinds::{
-        APPLICATION, APPLICATION_REVISION, CLUSTER, EVENT, FLEET_POLICY, JOIN_TOKEN, PLACEMENT_PROFILE, PRIORITY_CLASS,
-        application::source_digest,
+        APPLICATION, APPLICATION_REVISION, APPROVAL_REQUEST, CLUSTER, EVENT, FLEET_POLICY, JOIN_TOKEN,
+        PLACEMENT_PROFILE, PRIORITY_CLASS, application::source_digest,
     },
     model::{
         Application, Cluster, Digest, Placement, Report, Timestamp, Uid,
@@ -68,6 +68,7 @@ pub struct Index {
     pub failover_defaults: FailoverPolicy,
     /// `spec.rollout` of the FleetPolicy.
     pub rollout_settings: FleetRollout,
+    pub approvals: Approvals,
     priorities: BTreeMap<Uid, i32>,
     by_priority: BTreeMap<i32, BTreeSet<Uid>>,
     /// Affinity terms, by Application that has some.
@@ -121,6 +122,8 @@ pub struct Touched {
     pub profiles: BTreeSet<String>,
     /// Names of priority classes that came or went.
     pub classes: BTreeSet<String>,
+    /// Applications with an ApprovalRequest that came, went or changed.
+    pub approvals: BTreeSet<Uid>,
     /// The FleetPolicy has other defaults.
     pub fleet_policy: bool,
     /// (cluster, application).
@@ -282,6 +285,7 @@ impl Index {
                 touched.events.push((key.clone(), entry.cloned()));
                 Ok(())
             }
+            None if is(&APPROVAL_REQUEST) => self.approvals.read(key, entry, touched),
             None => Ok(()),
         };
         if let Err(error) = read {

@@ -61,6 +61,7 @@ use crate::{
 
 mod agenda;
 mod applications;
+mod approvals;
 mod brake;
 mod clusters;
 mod deletion;
@@ -263,6 +264,8 @@ pub struct Controller {
     plugins: Plugins,
     rounds: Rounds,
     rollouts: Rollouts,
+    /// Applications whose ApprovalRequests may need a write.
+    approvals_due: Agenda,
     claims: Claims,
     checks: Checks,
     /// When each Application was last written, for pacing.
@@ -314,6 +317,7 @@ impl Controller {
                 self.begin_rounds(now);
                 self.settle_applications(now);
                 self.wake_queued_rollouts(now);
+                self.settle_approvals(now);
                 self.housekeep(now);
                 self.check_survival(now);
             }
@@ -340,6 +344,7 @@ impl Controller {
             decides.then(|| self.due.next_ms(free)).flatten(),
             decides.then(|| self.rounds.next.next_ms(|_| true)).flatten(),
             (!self.halted).then_some(self.house.next_ms),
+            self.approvals_due.next_ms(|_| !self.halted),
             self.checks.deadline().filter(|_| !self.halted),
         ];
         clusters.chain(others.into_iter().flatten()).min()
@@ -435,6 +440,7 @@ impl Controller {
             self.on_victim(now, application);
         }
         self.follow_incidents(now, touched);
+        self.follow_approvals(now, touched);
         if !touched.placements.is_empty() {
             self.tell_of_leaving(now);
         }

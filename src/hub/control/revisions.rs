@@ -12,7 +12,7 @@ use super::{
 use crate::{
     flow::render::{described, render},
     hub::{events::uid_of, keys},
-    kinds::{APPLICATION, APPLICATION_REVISION},
+    kinds::{APPLICATION, APPLICATION_REVISION, Kind},
     model::{Application, Digest, FieldError, Now, object::FieldErrorKind, revision::Revision},
     store::{Key, Operation, TRANSACTION_BYTES_MAX, blobs, object},
 };
@@ -111,7 +111,7 @@ fn make_snapshot(now: Now, stored: &StoredApplication, number: u64, key: Key) ->
     let name = format!("{}-v{number}", stored.view.metadata.name);
     let snapshot = Snapshot::render(&stored.view, (name, number), stored.spec_digest, &carried(stored))?;
     let revision = &snapshot.revision;
-    let object = object::encode(&revision_object(now, stored, &snapshot.name, revision));
+    let object = object::encode(&owned_object(now, stored, (&APPLICATION_REVISION, &snapshot.name), json!(revision)));
     if object.len() > REVISION_BYTES_MAX {
         let count: usize = revision.components.iter().map(|component| component.manifests.len()).sum();
         let detail =
@@ -145,12 +145,13 @@ fn carried(stored: &StoredApplication) -> Value {
     })
 }
 
-fn revision_object(now: Now, stored: &StoredApplication, name: &str, revision: &Revision) -> Value {
+/// A new object that the hub creates for an Application.
+pub fn owned_object(now: Now, stored: &StoredApplication, (kind, name): (&Kind, &str), spec: Value) -> Value {
     let metadata = &stored.view.metadata;
     let hash = Digest::of(format!("{}\n{name}", metadata.uid).as_bytes()).to_string();
-    json!({
-        "apiVersion": APPLICATION_REVISION.gvk.api_version(),
-        "kind": APPLICATION_REVISION.gvk.kind,
+    let mut object = json!({
+        "apiVersion": kind.gvk.api_version(),
+        "kind": kind.gvk.kind,
         "metadata": {
             "name": name,
             "namespace": metadata.namespace,
@@ -166,6 +167,7 @@ fn revision_object(now: Now, stored: &StoredApplication, name: &str, revision: &
                 "controller": true,
             }],
         },
-        "spec": revision,
-    })
+    });
+    object["spec"] = spec;
+    object
 }

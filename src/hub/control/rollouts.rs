@@ -99,7 +99,12 @@ impl Controller {
                 self.members.get(cluster).filter(|member| member.sketch.is_some())?.liveness.last_session()
             },
             is_shared: &|object| self.is_shared(application, object),
-            approval: &|_, _| None,
+            approval: &|number, wave| {
+                self.index
+                    .approvals
+                    .of(uid)
+                    .find_map(|(_, _, request)| rollout::approval::decision(request, number, wave))
+            },
             reading: &|_| None,
         };
         let last = || {

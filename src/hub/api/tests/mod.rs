@@ -5,6 +5,7 @@ mod bounds;
 mod hostile;
 mod listing;
 mod reviews;
+mod rollouts;
 mod watching;
 mod writing;
 

@@ -12,6 +12,7 @@ use crate::{
     },
 };
 
+mod approvals;
 mod edits;
 mod faults;
 mod pausing;
