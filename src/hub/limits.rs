@@ -111,6 +111,10 @@ pub const WATCHES_MAX: usize = 4096;
 pub const QUESTIONS_MAX: usize = 16;
 /// Explanations, plans and drills that the leader works on at once, beside deciding.
 pub const INQUIRIES_MAX: usize = 2;
+/// Queries of metric gates: how many are in progress at once, the time for each, and the size of its answer.
+pub const METRIC_QUERIES_MAX: usize = 16;
+pub const METRIC_TIMEOUT: Duration = Duration::from_secs(10);
+pub const METRIC_ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Seconds a refused client is told to wait.
 pub const RETRY_AFTER_SECONDS: u64 = 1;
 

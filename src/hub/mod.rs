@@ -20,6 +20,7 @@ pub mod metrics;
 pub mod peers;
 pub mod pki;
 mod plugins;
+pub mod prometheus;
 pub mod records;
 mod replica;
 pub mod slices;
@@ -136,6 +137,7 @@ impl Hub {
             grace_ms: config.grace.as_millis() as u64,
             silence_ms: config.grace.max(limits::CLUSTER_SILENCE_MIN).as_millis() as u64,
             plugins: Some(config.dir.join("plugins")),
+            prometheus: config.dir.join("prometheus"),
             ..Default::default()
         };
         let leading = control::run(store.clone(), settings, leadership.clone(), reception.clone(), stop.clone());

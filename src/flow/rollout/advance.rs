@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Approval, Facts, MetricOutcome,
+    Approval, Facts, MetricOutcome, Reading,
     content::Difference,
     health::{self, Times, after},
     load::{BEGINNING_MAX, Slot},
+    metric,
     waves::is_scaled_to_zero,
 };
 use crate::{
@@ -87,6 +88,13 @@ fn waits(phase: Phase, message: String) -> Check {
     Err(Outcome::GoesOn(phase, message))
 }
 
+fn waits_for_metric(last: Option<Reading>) -> Check {
+    match last.map(|last| last.outcome) {
+        Some(MetricOutcome::Unknown(why)) => waits(Phase::Blocked, format!("the metric has no value: {why}")),
+        _ => waits(Phase::Progressing, "waiting for the metric".into()),
+    }
+}
+
 impl<'a> Run<'a> {
     pub fn advance(&mut self) -> Outcome {
         self.observe();
@@ -164,32 +172,36 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// A metric has to be beyond its threshold for as long as any other fault.
+    /// A metric has to be beyond its threshold for as long as any other fault. A missing value does not end a breach.
     fn check_breach(&mut self) -> Check {
-        let reading = self.policy.metric.as_ref().and_then(|_| (self.facts.reading)(self.number));
-        let reading = reading.filter(|_| !self.is_skipped(self.rollout.wave));
-        let Some((asked, MetricOutcome::Breached(words))) = reading.map(|read| (read.asked, read.outcome)) else {
+        let Some(gate) = self.policy.metric.as_ref().filter(|_| !self.is_skipped(self.rollout.wave)) else {
             self.rollout.breached = None;
             return Ok(());
         };
-        let since = *self.rollout.breached.get_or_insert(self.facts.stamp());
-        match after(since, self.times(0).fail_after) <= asked {
-            true => Err(Outcome::Failed(words)),
-            false => waits(Phase::Progressing, words),
+        match (self.facts.reading)(self.number, gate) {
+            Some(Reading { asked, outcome: MetricOutcome::Breached(words) }) => {
+                let since = *self.rollout.breached.get_or_insert(self.facts.stamp());
+                match after(since, self.times(0).fail_after) <= asked {
+                    true => Err(Outcome::Failed(words)),
+                    false => waits(Phase::Progressing, words),
+                }
+            }
+            Some(Reading { outcome: MetricOutcome::Passed, .. }) => {
+                self.rollout.breached = None;
+                Ok(())
+            }
+            other if self.rollout.breached.is_some() => waits_for_metric(other),
+            _ => Ok(()),
         }
     }
 
     /// The metric has to pass after the last cluster has completed its soak.
     fn check_metric(&self) -> Check {
-        let healthy = self.members.iter().filter(|member| member.turn.state == TurnState::Healthy);
-        let Some(soaked) = healthy.map(|member| member.turn.since).max().filter(|_| self.policy.metric.is_some())
-        else {
-            return Ok(());
-        };
-        match (self.facts.reading)(self.number).map(|read| (read.outcome, read.asked)) {
-            Some((MetricOutcome::Passed, asked)) if asked >= soaked.plus_seconds(1) => Ok(()),
-            Some((MetricOutcome::Unknown(why), _)) => waits(Phase::Blocked, format!("the metric has no value: {why}")),
-            _ => waits(Phase::Progressing, "waiting for the metric".into()),
+        let from = metric::valid_from(self.members.iter().map(|member| &member.turn));
+        let Some((gate, from)) = self.policy.metric.as_ref().zip(from) else { return Ok(()) };
+        match (self.facts.reading)(self.number, gate) {
+            Some(Reading { asked, outcome: MetricOutcome::Passed }) if asked >= from => Ok(()),
+            other => waits_for_metric(other),
         }
     }
 

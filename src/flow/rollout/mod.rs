@@ -22,7 +22,7 @@ use crate::{
     model::{
         Application, Placement, Policy, Report, Timestamp, Uid,
         revision::Revision,
-        rollout::{FleetRollout, RolloutState, Turn},
+        rollout::{FleetRollout, MetricGate, RolloutState, Turn},
     },
     schedule::Turns,
 };
@@ -33,6 +33,7 @@ pub mod content;
 mod forecast;
 mod health;
 mod load;
+pub mod metric;
 mod requests;
 mod served;
 mod status;
@@ -71,8 +72,8 @@ pub struct Facts<'a> {
     pub is_shared: &'a dyn Fn(&crate::model::ObjectRef) -> bool,
     /// The decision of a user about the wave of this index in the rollout of this number.
     pub approval: &'a dyn Fn(u64, usize) -> Option<Approval>,
-    /// The last result of the metric gate in the rollout of this number.
-    pub reading: &'a dyn Fn(u64) -> Option<Reading>,
+    /// The last result of this metric gate in the rollout of this number.
+    pub reading: &'a dyn Fn(u64, &MetricGate) -> Option<Reading>,
 }
 
 /// With the name of the user.
@@ -112,6 +113,8 @@ pub struct Course {
     pub state: RolloutState,
     /// By cluster.
     pub progress: BTreeMap<Uid, Turn>,
+    /// The gate to take readings for.
+    pub metric: Option<MetricGate>,
     /// When to decide again, even if nothing is reported.
     pub until: Option<Timestamp>,
 }
@@ -126,6 +129,7 @@ impl Course {
             turns: None,
             state: RolloutState::default(),
             progress: BTreeMap::new(),
+            metric: None,
             until: None,
         }
     }

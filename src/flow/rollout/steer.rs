@@ -16,8 +16,8 @@ use crate::{
         Digest, Placement, Timestamp, Uid,
         placement::Row,
         rollout::{
-            OnFailure, Phase, Rejection, Rollout, RolloutPolicy, RolloutState, RolloutType, Turn, TurnState, Withheld,
-            is_paused, short,
+            MetricGate, OnFailure, Phase, Rejection, Rollout, RolloutPolicy, RolloutState, RolloutType, Turn,
+            TurnState, Withheld, is_paused, short,
         },
     },
     planted::{Bug, is_planted},
@@ -38,6 +38,7 @@ pub struct Steering<'a> {
     pub progress: BTreeMap<Uid, Turn>,
     /// Clusters go back with this decision, so the next rollout begins with the one after it.
     goes_back: bool,
+    metric: Option<MetricGate>,
     until: Option<Timestamp>,
 }
 
@@ -55,6 +56,7 @@ pub fn steer(facts: &Facts<'_>) -> Course {
         state: previous.rollout.clone(),
         progress: previous.rows.iter().filter_map(|row| Some((row.cluster.clone(), row.turn.clone()?))).collect(),
         goes_back: false,
+        metric: None,
         until: None,
     };
     if is_paused(&facts.application.metadata) {
@@ -211,6 +213,8 @@ impl<'a> Steering<'a> {
                 None => self.roll_back(why),
             },
         }
+        self.metric =
+            policy.metric.filter(|_| self.state.under_way().is_some_and(|rollout| rollout.phase != Phase::Halted));
     }
 
     pub fn enter(&mut self, phase: Phase, message: String) {
@@ -287,7 +291,7 @@ impl<'a> Steering<'a> {
             && self.state != self.previous.rollout
             && self.state.under_way().is_none_or(|rollout| self.is_superseded(rollout));
         let until = if begins_next { Some(facts.now) } else { self.until.filter(|_| self.state.active().is_some()) };
-        Course { turns, state: self.state, progress: self.progress, until, ..course }
+        Course { turns, state: self.state, progress: self.progress, metric: self.metric, until, ..course }
     }
 }
 

@@ -135,6 +135,7 @@ impl Controller {
         self.render_faults.remove(uid);
         self.written_ms.remove(uid);
         self.plugins.forget(uid);
+        self.readings.forget(uid);
         self.rounds.forget(uid);
         self.hearing.end(uid);
         self.claims.forget(uid);
@@ -286,6 +287,7 @@ impl Controller {
         self.waiting.grew(now, uid, previous.as_deref(), &solution);
         self.watch_queue(now, uid, &solution);
         let decided = courses.decided(&solution);
+        self.watch_metric(now, &stored.view.metadata, decided);
         if let Some(until) = solution.until.into_iter().chain(decided.until).min() {
             let in_ms = until.millis().saturating_sub(now.wall.millis()).max(0) as u64;
             self.mark(uid, now.monotonic_ms + in_ms, true);

@@ -32,8 +32,9 @@ use crate::{
         feed, limits,
         metrics::Metrics,
         plugins::Plugins,
+        prometheus::Prometheus,
     },
-    model::{Now, Timestamp, Uid, plugin::Judgements},
+    model::{Now, Timestamp, Uid},
     store::{Error, Key, Outcome, Revision, Store, raft::Leadership},
     wire::{FromDesk, Question},
 };
@@ -108,6 +109,7 @@ async fn lead(store: &Arc<dyn Store>, settings: &Settings, reception: &Reception
         lines: BTreeMap::new(),
         commits: FuturesUnordered::new(),
         plugins: Arc::new(Plugins::new(settings.plugins.clone())),
+        prometheus: Arc::new(Prometheus::new(settings.prometheus.clone(), limits::METRIC_TIMEOUT)),
         asks: FuturesUnordered::new(),
         started: Instant::now(),
         inquiries: Arc::new(Semaphore::new(limits::INQUIRIES_MAX)),
@@ -120,7 +122,7 @@ async fn lead(store: &Arc<dyn Store>, settings: &Settings, reception: &Reception
         let tick = tokio::time::sleep_until((shell.started + Duration::from_millis(shell.turn.deadline())).into());
         let goes_on = tokio::select! {
             Some((id, outcome)) = shell.commits.next() => shell.step(Event::Done { id, outcome }).await,
-            Some((id, answer)) = shell.asks.next() => shell.step(Event::Answered { id, answer }).await,
+            Some(answer) = shell.asks.next() => shell.step(answer).await,
             told = feed.next() => match told {
                 Some(told) => shell.step(Event::Store(told?)).await,
                 None => return Err(Error::Closed("its feed has ended".into())),
@@ -140,7 +142,7 @@ async fn lead(store: &Arc<dyn Store>, settings: &Settings, reception: &Reception
 
 type Commit = futures::future::BoxFuture<'static, (u64, Result<Outcome, Error>)>;
 
-type Answer = futures::future::BoxFuture<'static, (u64, Result<Judgements, String>)>;
+type Answer = futures::future::BoxFuture<'static, Event>;
 
 /// State for one term as the leader.
 struct Shell<'a> {
@@ -150,6 +152,7 @@ struct Shell<'a> {
     lines: BTreeMap<Line, mpsc::Sender<FromDesk>>,
     commits: FuturesUnordered<Commit>,
     plugins: Arc<Plugins>,
+    prometheus: Arc<Prometheus>,
     asks: FuturesUnordered<Answer>,
     started: Instant,
     /// Limits the answers that are computed in parallel.
@@ -214,7 +217,13 @@ impl Shell<'_> {
                 }
                 Effect::Ask { id, ask } => {
                     let plugins = self.plugins.clone();
-                    self.asks.push(Box::pin(async move { (id, plugins.ask(&ask).await) }));
+                    self.asks.push(Box::pin(async move { Event::Answered { id, answer: plugins.ask(&ask).await } }));
+                }
+                Effect::Measure { id, measurement } => {
+                    let prometheus = self.prometheus.clone();
+                    self.asks.push(Box::pin(async move {
+                        Event::Measured { id, outcome: prometheus.measure(&measurement).await }
+                    }));
                 }
                 Effect::Compact(revision) => {
                     if let Err(error) = self.store.compact(revision).await {

@@ -31,6 +31,7 @@ use self::{
     outbox::Outbox,
     plugins::Plugins,
     preempting::Claims,
+    readings::Readings,
     rebalancing::Rounds,
     refusals::Refusals,
     reservations::Reservations,
@@ -46,9 +47,13 @@ use super::{
     feed::Feed,
     limits::CLUSTER_GRACE,
     metrics::Metrics,
+    prometheus::Measurement,
 };
 use crate::{
-    flow::eligibility::{Fleet, question::Ask},
+    flow::{
+        eligibility::{Fleet, question::Ask},
+        rollout::MetricOutcome,
+    },
     model::{
         Now, Report, Sketch, Uid,
         cluster::{Facts, Outage},
@@ -86,6 +91,7 @@ mod preflights;
 mod priorities;
 mod problems;
 mod profiles;
+mod readings;
 mod rebalancing;
 mod refusals;
 mod removing;
@@ -121,6 +127,11 @@ pub enum Event {
         id: u64,
         answer: Result<Judgements, String>,
     },
+    /// The answer to [`Effect::Measure`].
+    Measured {
+        id: u64,
+        outcome: MetricOutcome,
+    },
     /// An event about an object from another part of the hub, recorded under the same limits.
     Note(Note),
     /// [`Controller::deadline`] is reached; harmless at any other time.
@@ -138,6 +149,11 @@ pub enum Effect {
     Ask {
         id: u64,
         ask: Arc<Ask>,
+    },
+    /// Prometheus has to be asked; it is answered once, within its timeout.
+    Measure {
+        id: u64,
+        measurement: Box<Measurement>,
     },
     Compact(Revision),
     /// For the agent of a cluster; it may get lost.
@@ -209,6 +225,8 @@ pub struct Settings {
     pub silence_ms: u64,
     /// Where the sockets of placement plug-ins are.
     pub plugins: Option<PathBuf>,
+    /// Where authorities and tokens for Prometheus are.
+    pub prometheus: PathBuf,
     /// The leader's key and the revision at which this process wrote it; compared in every transaction.
     pub leader: Option<(Key, Revision)>,
     /// Metrics of the driver; the step does not read them.
@@ -218,7 +236,14 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         let grace_ms = CLUSTER_GRACE.as_millis() as u64;
-        Self { grace_ms, silence_ms: grace_ms, plugins: None, leader: None, metrics: Arc::default() }
+        Self {
+            grace_ms,
+            silence_ms: grace_ms,
+            plugins: None,
+            prometheus: PathBuf::new(),
+            leader: None,
+            metrics: Arc::default(),
+        }
     }
 }
 
@@ -264,6 +289,7 @@ pub struct Controller {
     plugins: Plugins,
     rounds: Rounds,
     rollouts: Rollouts,
+    readings: Readings,
     /// Applications whose ApprovalRequests may need a write.
     approvals_due: Agenda,
     claims: Claims,
@@ -304,6 +330,7 @@ impl Controller {
             Event::Agent(message) => self.on_agent(now, message),
             Event::Done { id, outcome } => self.on_done(now, id, outcome),
             Event::Answered { id, answer } => self.on_answer(now, id, answer),
+            Event::Measured { id, outcome } => self.on_measured(now, id, outcome),
             Event::Note(note) => self.note(now, &note),
             Event::Tick => {}
         }

@@ -105,7 +105,7 @@ impl Controller {
                     .of(uid)
                     .find_map(|(_, _, request)| rollout::approval::decision(request, number, wave))
             },
-            reading: &|_| None,
+            reading: &|number, gate| self.reading(now, uid, number, gate),
         };
         let last = || {
             let name = Some(previous?.spec()).filter(|name| *name != newest.name)?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::{Controller, Settings, inquiry::Inquiry, lanes::unchanged};
 use crate::{
-    flow::eligibility::question::Ask,
+    flow::{eligibility::question::Ask, rollout::MetricOutcome},
     hub::{
         desk::{
             Unanswered,
@@ -17,6 +17,7 @@ use crate::{
         },
         feed::Feed,
         metrics::ClusterFigures,
+        prometheus::Measurement,
     },
     model::{Now, plugin::Judgements},
     store::{Entry, Error, Key, Operation, Outcome, Revision, Transaction},
@@ -34,6 +35,8 @@ pub enum Event {
     Done { id: u64, outcome: Result<Outcome, Error> },
     /// The answer to [`Effect::Ask`].
     Answered { id: u64, answer: Result<Judgements, String> },
+    /// The answer to [`Effect::Measure`].
+    Measured { id: u64, outcome: MetricOutcome },
     /// An event on a line, and its time. Only after [`Turn::is_ready`]: before that it would be lost.
     Desk { heard: Now, event: leader::Event },
     /// The time of [`Turn::deadline`]; harmless at any other.
@@ -49,6 +52,10 @@ pub enum Effect {
     Ask {
         id: u64,
         ask: Arc<Ask>,
+    },
+    Measure {
+        id: u64,
+        measurement: Box<Measurement>,
     },
     Compact(Revision),
     Tell(Line, FromDesk),
@@ -85,6 +92,7 @@ impl Turn {
             Event::Store(feed) => self.control(now, super::Event::Store(feed), &mut effects),
             Event::Done { id, outcome } => self.control(now, super::Event::Done { id, outcome }, &mut effects),
             Event::Answered { id, answer } => self.control(now, super::Event::Answered { id, answer }, &mut effects),
+            Event::Measured { id, outcome } => self.control(now, super::Event::Measured { id, outcome }, &mut effects),
             Event::Desk { heard, event } => self.desk(now, heard, event, &mut effects),
             Event::Tick => {
                 self.desk(now, now, leader::Event::Tick, &mut effects);
@@ -123,6 +131,7 @@ impl Turn {
             match effect {
                 super::Effect::Commit { id, transaction } => effects.push(Effect::Commit { id, transaction }),
                 super::Effect::Ask { id, ask } => effects.push(Effect::Ask { id, ask }),
+                super::Effect::Measure { id, measurement } => effects.push(Effect::Measure { id, measurement }),
                 super::Effect::Compact(revision) => effects.push(Effect::Compact(revision)),
                 super::Effect::Fault(fault) => effects.push(Effect::Fault(fault)),
                 super::Effect::PlacementFault(fault) => effects.push(Effect::PlacementFault(fault)),

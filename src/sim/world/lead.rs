@@ -206,6 +206,8 @@ impl World {
                 }
                 // Nobody answers here, which the controller takes for that.
                 turn::Effect::Ask { .. } => {}
+                // No FleetPolicy here names a Prometheus.
+                turn::Effect::Measure { .. } => {}
                 turn::Effect::Compact(revision) => {
                     let ask = self.number();
                     self.asks.insert(ask, (process, Ask::Nothing));

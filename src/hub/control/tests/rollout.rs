@@ -15,6 +15,7 @@ use crate::{
 mod approvals;
 mod edits;
 mod faults;
+mod metric;
 mod pausing;
 mod questions;
 mod requests;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::{
+    flow::rollout::{MetricOutcome, metric::Queries},
     hub::{
         control::{Controller, Effect, Event, FromAgent, Settings},
         feed::Feed,
@@ -57,6 +58,9 @@ pub struct World {
     /// What is in the place of every placement plug-in, and what it was asked.
     pub plugin: Option<Plugin>,
     pub asked: Vec<Question>,
+    /// The answer to every measurement, and the measurements with their ids.
+    pub metric: Option<MetricOutcome>,
+    pub measured: Vec<(u64, Queries)>,
     /// What the replicas of the hub have been told, by Application.
     pub survivals: BTreeMap<Uid, Survival>,
 }
@@ -122,6 +126,8 @@ impl World {
             backlog: None,
             plugin: None,
             asked: Vec::new(),
+            metric: None,
+            measured: Vec::new(),
             survivals: BTreeMap::new(),
         }
     }
@@ -177,6 +183,10 @@ impl World {
                         if let Some(answer) = self.plugin.map(|plugin| plugin(&ask.question)) {
                             events.push(Event::Answered { id, answer });
                         }
+                    }
+                    Effect::Measure { id, measurement } => {
+                        self.measured.push((id, measurement.queries));
+                        events.extend(self.metric.clone().map(|outcome| Event::Measured { id, outcome }));
                     }
                     Effect::Compact(revision) => drop(self.store.compact(revision).expect("compacts")),
                     Effect::Fault(fault) | Effect::PlacementFault(fault) => {
