@@ -21,7 +21,8 @@ demo: prerequisites ## Build and run three replicas of a hub with three simulate
 # End-to-end tests mostly wait, library tests compute: they run side by side.
 test: prerequisites lint deny ## Everything: format, lints, dependencies, unit, scenario, simulation, real control planes
 	@e2e/tools/build.sh >/dev/null
-	@e2e/tools/prometheus.sh >/dev/null
+	@e2e/tools/packaged.sh prometheus promtool >/dev/null
+	@e2e/tools/packaged.sh lua5.1 >/dev/null
 	$(TEST) --no-run
 	@nice $(TEST) --lib --no-fail-fast >target/library-tests.log 2>&1 & library=$$!; \
 	$(TEST) --test e2e -- --test-threads=6; e2e=$$?; wait $$library; library=$$?; \

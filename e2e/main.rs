@@ -28,6 +28,7 @@ mod kubectl_api;
 mod agent_kube;
 mod failover;
 mod faults;
+mod gates;
 mod hostile_agent;
 mod monitoring;
 mod quickstart;

@@ -38,12 +38,24 @@ fn promtool(arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(stdout) } else { Err(stdout + &String::from_utf8_lossy(&output.stderr)) }
 }
 
-struct Prometheus {
-    url: String,
+pub struct Prometheus {
+    pub url: String,
     process: Process,
 }
 
 impl Prometheus {
+    /// A new hub with a grace of one second, and a Prometheus that scrapes it and the agent at this address.
+    pub fn with_hub(agent: &str) -> (Federation, Prometheus) {
+        let token = "token-of-prometheus";
+        let mut federation = Federation::start_with(Ipv4Addr::LOCALHOST, &["--grace-seconds", "1"]);
+        let line = format!("{},prometheus,hanse:monitoring", Digest::of(token.as_bytes()));
+        fs::write(federation.data().join("tokens.csv"), line).unwrap();
+        federation.kill_hub();
+        federation.start_hub();
+        let prometheus = Prometheus::start(&federation, token, agent);
+        (federation, prometheus)
+    }
+
     /// With the shipped configuration; only addresses and intervals differ.
     fn start(hub: &Federation, token: &str, agent: &str) -> Prometheus {
         let directory = run::current().new_directory("prometheus");
@@ -67,7 +79,7 @@ impl Prometheus {
 
     /// Waits until the query has a result, and returns it.
     #[track_caller]
-    fn wait_for(&self, query: &str) -> String {
+    pub fn wait_for(&self, query: &str) -> String {
         wait::until(&format!("a result of {query}"), SOON, || match promtool(&["query", "instant", &self.url, query]) {
             Ok(result) if !result.trim().is_empty() => Ok(result),
             other => Err(format!("{other:?}; {}", self.process.log_tail())),
@@ -92,14 +104,9 @@ fn every_alert_is_valid_tested_and_documented() {
 /// Only the agent of `eu` ends: its pods keep running.
 #[test]
 fn prometheus_scrapes_hub_and_agent_and_sees_a_false_alarm() {
-    let (members, token) = (fleet(2), "token-of-prometheus");
-    let mut federation = Federation::start_with(Ipv4Addr::LOCALHOST, &["--grace-seconds", "1"]);
-    let line = format!("{},prometheus,hanse:monitoring", Digest::of(token.as_bytes()));
-    fs::write(federation.data().join("tokens.csv"), line).unwrap();
-    federation.kill_hub();
-    federation.start_hub();
+    let members = fleet(2);
     let address = format!("127.0.0.1:{}", free_port());
-    let prometheus = Prometheus::start(&federation, token, &address);
+    let (federation, prometheus) = Prometheus::with_hub(&address);
     let (mut eu, _us) = (federation.join(members[0], "eu"), federation.join(members[1], "us"));
     federation.make_namespace("monitored");
     federation.apply(&web("monitored", "web", 6, "10m", divided()));
