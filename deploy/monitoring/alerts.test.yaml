@@ -192,3 +192,43 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="HanseAgentLedgerUnwritable", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{instance="a"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'hanse_rollouts{phase="Halted"}', values: 0x4 1x6}
+      - {series: 'hanse_rollouts{phase="Progressing"}', values: 1x11}
+    alert_rule_test:
+      - {alertname: HanseRolloutHalted, eval_time: 5m, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HanseRolloutHalted", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'hanse_rollouts{phase="Blocked"}', values: 0x4 1x20}
+      - {series: 'hanse_rollouts{phase="Progressing"}', values: 1x25}
+    alert_rule_test:
+      - {alertname: HanseRolloutBlocked, eval_time: 19m, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HanseRolloutBlocked", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'hanse_rollouts{phase="AwaitingApproval"}', values: 0x4 1x1445}
+      - {series: 'hanse_rollouts{phase="Progressing"}', values: 1x1450}
+    alert_rule_test:
+      - {alertname: HanseRolloutWaitsForUser, eval_time: 1444m, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HanseRolloutWaitsForUser", alertstate="firing"})
+        eval_time: 1445m
+        exp_samples: [{labels: '{}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'hanse_revisions_rejected', values: 0x4 1x10}
+      - {series: 'hanse_rollouts{phase="Progressing"}', values: 1x15}
+    alert_rule_test:
+      - {alertname: HanseRevisionRejected, eval_time: 9m, exp_alerts: []}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="HanseRevisionRejected", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]

@@ -66,6 +66,32 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The agent of cluster {{ $labels.member }} does not renew its certificate."
+  - name: hanse-rollouts
+    rules:
+      - alert: HanseRolloutHalted
+        expr: max(hanse_rollouts{phase="Halted"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A revision has failed and still runs in some clusters. It waits for a user."
+      - alert: HanseRolloutBlocked
+        expr: max(hanse_rollouts{phase="Blocked"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Rollouts have been blocked for 15 minutes."
+      - alert: HanseRolloutWaitsForUser
+        expr: max(hanse_rollouts{phase=~"AwaitingApproval|Paused"}) > 0
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: "Rollouts have been paused, or have waited for an approval, for a day."
+      - alert: HanseRevisionRejected
+        expr: max(hanse_revisions_rejected) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The newest revision of an Application is rejected, and an older one serves."
   - name: hanse-hub
     rules:
       - alert: HanseHubHasNoLeader

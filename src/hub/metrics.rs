@@ -3,13 +3,13 @@
 //! Every replica reports on itself, also without a quorum. Only the leader reports on the fleet. It computes these figures
 //! when it is scraped, so they cost decisions nothing and are never left over from an earlier term.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use parking_lot::Mutex;
 use prometheus_client::{
     encoding::text,
     metrics::{
-        counter::Counter,
+        counter::{ConstCounter, Counter},
         family::Family,
         gauge::{ConstGauge, Gauge},
     },
@@ -17,7 +17,7 @@ use prometheus_client::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::model::Timestamp;
+use crate::model::{Timestamp, rollout::Phase};
 
 /// A leader that needs longer is reported as not leading.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,8 +25,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 type Label = [(&'static str, String); 1];
 /// Name, help text and value of a metric that each cluster has.
 type PerCluster = (&'static str, &'static str, fn(&ClusterFigures) -> u64);
-/// A request for the figures of all clusters.
-pub type Scrape = oneshot::Sender<Vec<ClusterFigures>>;
+/// A request for the figures of the fleet.
+pub type Scrape = oneshot::Sender<FleetFigures>;
 
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -44,6 +44,18 @@ pub struct ReplicaFigures {
     pub answering: usize,
     /// What the store of this replica takes on its disk.
     pub store_bytes: u64,
+}
+
+/// What only the leader reports.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FleetFigures {
+    pub clusters: Vec<ClusterFigures>,
+    /// Rollouts that have not ended, by phase.
+    pub rollouts: BTreeMap<Phase, i64>,
+    /// Applications whose newest revision is rejected.
+    pub rejected: i64,
+    /// Since this replica became the leader.
+    pub rollbacks: u64,
 }
 
 /// One accepted cluster, as the leader sees it. The help texts of the metrics describe the fields.
@@ -106,31 +118,48 @@ impl Metrics {
     /// All metrics in the OpenMetrics text format. `replicas` is absent with a store in memory. Fails if a value is beyond
     /// what the format can hold.
     pub async fn text(&self, replicas: Option<ReplicaFigures>) -> Result<String, fmt::Error> {
-        let clusters = tokio::time::timeout(LEADER_TIMEOUT, self.clusters()).await.ok().flatten();
+        let fleet = tokio::time::timeout(LEADER_TIMEOUT, self.fleet()).await.ok().flatten();
         let mut registry = Registry::with_prefix("hanse");
         let faults = "Placements that violated a postcondition and were discarded";
         registry.register("placement_faults", faults, self.placement_faults.clone());
         let hub = registry.sub_registry_with_prefix("hub");
-        hub.register("leader", "1 if this replica leads and decides", ConstGauge::new(i64::from(clusters.is_some())));
+        hub.register("leader", "1 if this replica leads and decides", ConstGauge::new(i64::from(fleet.is_some())));
         hub.register("certificate_expiry_timestamp_seconds", "Expiry of a certificate", self.certificates.clone());
         if let Some(ReplicaFigures { voters, answering, store_bytes }) = replicas {
             hub.register("voters", "Replicas that vote", ConstGauge::new(voters));
             hub.register("voters_reachable", "Voters that answer this replica", ConstGauge::new(answering));
             hub.register("store_size_bytes", "Size of the store on disk", ConstGauge::new(store_bytes));
         }
-        if let Some(clusters) = &clusters {
-            register_clusters(registry.sub_registry_with_prefix("cluster"), clusters);
+        if let Some(fleet) = &fleet {
+            register_clusters(registry.sub_registry_with_prefix("cluster"), &fleet.clusters);
+            register_rollouts(&mut registry, fleet);
         }
         let mut text = String::new();
         text::encode(&mut text, &registry).map(|()| text)
     }
 
-    async fn clusters(&self) -> Option<Vec<ClusterFigures>> {
+    async fn fleet(&self) -> Option<FleetFigures> {
         let leader = self.leader.lock().clone()?;
         let (scrape, figures) = oneshot::channel();
         leader.send(scrape).await.ok()?;
         figures.await.ok()
     }
+}
+
+/// Without names of Applications: there are too many, and the group `hanse:monitoring` may not read them.
+fn register_rollouts(registry: &mut Registry, fleet: &FleetFigures) {
+    use Phase::{AwaitingApproval, Blocked, CatchingUp, Halted, Paused, Progressing, Queued};
+    let rollouts = Family::<Label, Gauge>::default();
+    for phase in [Queued, Progressing, AwaitingApproval, Blocked, Paused, Halted, CatchingUp] {
+        rollouts
+            .get_or_create(&[("phase", format!("{phase:?}"))])
+            .set(fleet.rollouts.get(&phase).copied().unwrap_or(0));
+    }
+    registry.register("rollouts", "Rollouts that have not ended", rollouts);
+    let rejected = "Applications whose newest revision is rejected";
+    registry.register("revisions_rejected", rejected, ConstGauge::new(fleet.rejected));
+    let rollbacks = "Times that an Application rejected a revision, by itself or on request";
+    registry.register("rollbacks", rollbacks, ConstCounter::new(fleet.rollbacks));
 }
 
 /// The label is not named `cluster`: many installations of Prometheus use that for the cluster of the scraped process.
@@ -162,7 +191,12 @@ mod tests {
         let metrics = Metrics::default();
         let mut scrapes = metrics.lead();
         let eu = ClusterFigures { name: "eu".into(), false_alarms: 2, ..ClusterFigures::default() };
-        tokio::spawn(async move { scrapes.recv().await.map(|scrape| scrape.send(vec![eu])) });
+        tokio::spawn(async move {
+            scrapes
+                .recv()
+                .await
+                .map(|scrape| scrape.send(FleetFigures { clusters: vec![eu], ..FleetFigures::default() }))
+        });
         let text = metrics.text(None).await.expect("metrics");
         assert!(text.contains("\nhanse_hub_leader 1\n"), "{text}");
         assert!(text.contains("\nhanse_cluster_false_alarms_total{member=\"eu\"} 2\n"), "{text}");

@@ -1,29 +1,57 @@
-//! Figures: the state of each cluster for `/metrics`, computed when the leader is scraped.
+//! Figures: the state of clusters and rollouts for `/metrics`, computed when the leader is scraped.
 
 use std::collections::BTreeMap;
 
-use super::Controller;
+use super::{Controller, index::Touched};
 use crate::{
     flow::failover::cluster::FailoverPhase,
-    hub::metrics::ClusterFigures,
+    hub::metrics::{ClusterFigures, FleetFigures},
     model::{
-        Cluster, Now, Uid,
+        Cluster, Now, Timestamp, Uid,
         cluster::{AWAITING_CONFIRMATION, READY},
         condition::Truth,
+        rollout::Withheld,
     },
 };
 
 /// (cluster, Application, generation that the agent confirmed last) → the first scrape that found a newer one unconfirmed.
 pub type Undelivered = BTreeMap<(Uid, Uid, u64), u64>;
 
+/// Counted from what is stored, because a decision that meets a conflict is made twice.
+#[derive(Default)]
+pub struct Rollbacks {
+    total: u64,
+    /// The time of the last rejection, by Application.
+    last: BTreeMap<Uid, Timestamp>,
+}
+
 impl Controller {
+    /// Rejections that a reset of the feed finds are not new.
+    pub(super) fn count_rollbacks(&mut self, touched: &Touched, is_reset: bool) {
+        for application in &touched.placements {
+            match self.index.placement(application).and_then(|placement| Some(placement.rollout.rejected.last()?.at)) {
+                Some(at) => {
+                    let before = self.rollbacks.last.insert(application.clone(), at);
+                    self.rollbacks.total += u64::from(!is_reset && before < Some(at));
+                }
+                None => drop(self.rollbacks.last.remove(application)),
+            }
+        }
+    }
+
     /// One pass over all rows of all placements. Decides nothing.
-    pub fn figures(&mut self, now: Now) -> Vec<ClusterFigures> {
+    pub fn figures(&mut self, now: Now) -> FleetFigures {
         let accepted = self.index.clusters.iter().filter(|(_, stored)| stored.view.spec.accepted);
         let mut figures: BTreeMap<&Uid, _> =
             accepted.map(|(uid, stored)| (uid, self.of_status(&stored.view))).collect();
         let mut undelivered = Undelivered::new();
+        let mut fleet = FleetFigures { rollbacks: self.rollbacks.total, ..FleetFigures::default() };
         for (application, stored) in self.index.placements.iter() {
+            let state = &stored.placement.rollout;
+            if let Some(rollout) = state.active() {
+                *fleet.rollouts.entry(rollout.phase).or_default() += 1;
+            }
+            fleet.rejected += i64::from(matches!(state.withheld, Some(Withheld::Rejected(_))));
             for hold in &stored.placement.holds {
                 if let Some(cluster) = figures.get_mut(&hold.cluster) {
                     cluster.move_wait_ms = cluster.move_wait_ms.max(now.wall.millis_since(hold.since));
@@ -43,7 +71,7 @@ impl Controller {
             }
         }
         self.undelivered = undelivered;
-        figures.into_values().collect()
+        FleetFigures { clusters: figures.into_values().collect(), ..fleet }
     }
 
     fn of_status(&self, cluster: &Cluster) -> ClusterFigures {

@@ -23,7 +23,7 @@ use self::{
     brake::{Brake, Losses},
     clusters::Member,
     expiry::Housekeeping,
-    figures::Undelivered,
+    figures::{Rollbacks, Undelivered},
     hearing::Hearing,
     incidents::Failover,
     index::{Index, Touched},
@@ -297,6 +297,7 @@ pub struct Controller {
     /// When each Application was last written, for pacing.
     written_ms: BTreeMap<Uid, u64>,
     undelivered: Undelivered,
+    rollbacks: Rollbacks,
     deposed: bool,
     /// The store went back in time: it may be outdated, so nothing is decided from it.
     halted: bool,
@@ -405,6 +406,7 @@ impl Controller {
             self.recorder.learn(key, entry.as_ref());
         }
         self.on_touched(now, &touched);
+        self.count_rollbacks(&touched, matches!(feed, Feed::Reset { .. }));
         let revision = self.index.revision;
         let told = |lane: &Lane| lane.committed.is_some_and(|committed| committed <= revision);
         let done: Vec<Uid> = self.lanes.iter().filter(|(_, lane)| told(lane)).map(|(uid, _)| uid.clone()).collect();

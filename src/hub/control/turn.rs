@@ -16,7 +16,7 @@ use crate::{
             leader::{self, Desk, Line},
         },
         feed::Feed,
-        metrics::ClusterFigures,
+        metrics::FleetFigures,
         prometheus::Measurement,
     },
     model::{Now, plugin::Judgements},
@@ -111,8 +111,8 @@ impl Turn {
         self.controller.inquire(now, question)
     }
 
-    /// The state of each cluster, for `/metrics`.
-    pub fn figures(&mut self, now: Now) -> Vec<ClusterFigures> {
+    /// The state of the fleet, for `/metrics`.
+    pub fn figures(&mut self, now: Now) -> FleetFigures {
         self.controller.figures(now)
     }
 

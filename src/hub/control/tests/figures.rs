@@ -10,7 +10,7 @@ use crate::{hub::metrics::ClusterFigures, kinds::CLUSTER};
 
 fn scrape(world: &mut World, cluster: &str) -> ClusterFigures {
     let figures = world.controller.figures(world.now());
-    figures.into_iter().find(|figures| figures.name == cluster).expect("the cluster")
+    figures.clusters.into_iter().find(|figures| figures.name == cluster).expect("the cluster")
 }
 
 #[test]

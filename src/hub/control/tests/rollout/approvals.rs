@@ -85,3 +85,21 @@ fn a_deleted_request_is_created_again_and_goes_with_its_application() {
     story.world.settle();
     assert!(story.approval_requests().is_empty());
 }
+
+#[test]
+fn figures_count_rollouts_by_phase_and_each_rollback_once() {
+    let scrape = |story: &mut Story| {
+        story.after_steps(1);
+        let figures = story.world.controller.figures(story.world.now());
+        format!("{:?}, {} rejected, {} rollbacks", figures.rollouts, figures.rejected, figures.rollbacks)
+    };
+    let mut story = waiting();
+    story.decide("web-1-2", "Denied");
+    story.scale(15);
+    story.scale(12);
+    assert_eq!(scrape(&mut story), "{}, 1 rejected, 1 rollbacks");
+    story.world.restart();
+    assert_eq!(scrape(&mut story), "{}, 1 rejected, 0 rollbacks");
+    story.set_image("p");
+    assert_eq!(scrape(&mut story), "{AwaitingApproval: 1}, 0 rejected, 0 rollbacks");
+}
