@@ -97,6 +97,12 @@ fn a_query_and_an_approval_gate_a_rollout_and_argo_cd_reads_each_state() {
 
     apply("web:4", json!({"query": count, "max": 2}), true);
     wait_for_health(&federation, "Suspended", "hanse approve");
+    let label = |label: &str| federation.kubectl().namespace(NAMESPACE).args(["label", "app", "web", label]).ok();
+    label("controller.core.oam.dev/pause=true");
+    wait_for_health(&federation, "Suspended", "Suspended: the Application is paused");
+    prometheus.wait_for(r#"hanse_rollouts{phase="Paused"} == 1"#);
+    label("controller.core.oam.dev/pause-");
+    wait_for_health(&federation, "Suspended", "hanse approve");
     assert!(approve(&["--deny"]).contains("denied v7"));
     wait_for_health(&federation, "Degraded", "wave rest was denied by");
     prometheus.wait_for("hanse_rollbacks_total == 2 and hanse_revisions_rejected == 1");

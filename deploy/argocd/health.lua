@@ -13,6 +13,11 @@ end
 if stalled ~= nil and stalled.status == "True" then
   return { status = "Degraded", message = stalled.message }
 end
+-- These conditions exist only under the pause label, and while an edit waits for a new publishVersion.
+local held = conditions.Paused or conditions.Published
+if held ~= nil and ready.reason ~= "Unhealthy" then
+  return { status = "Suspended", message = held.message }
+end
 if ready.status == "True" then
   return { status = "Healthy", message = ready.message }
 end

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Controller, index::Touched};
 use crate::{
-    flow::failover::cluster::FailoverPhase,
+    flow::{failover::cluster::FailoverPhase, rollout},
     hub::metrics::{ClusterFigures, FleetFigures},
     model::{
         Cluster, Now, Timestamp, Uid,
@@ -48,8 +48,9 @@ impl Controller {
         let mut fleet = FleetFigures { rollbacks: self.rollbacks.total, ..FleetFigures::default() };
         for (application, stored) in self.index.placements.iter() {
             let state = &stored.placement.rollout;
-            if let Some(rollout) = state.active() {
-                *fleet.rollouts.entry(rollout.phase).or_default() += 1;
+            // The status has the phase as users see it, also under the pause label.
+            if let Some(phase) = state.active().and_then(|_| rollout::status(&stored.placement)?.phase) {
+                *fleet.rollouts.entry(phase).or_default() += 1;
             }
             fleet.rejected += i64::from(matches!(state.withheld, Some(Withheld::Rejected(_))));
             for hold in &stored.placement.holds {
