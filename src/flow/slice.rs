@@ -151,6 +151,7 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
     let mut removals: BTreeMap<Uid, Vec<Removal>> = present.map(|old| (old.cluster.clone(), order(old))).collect();
     let next = runs::Next {
         revision: change.revision.0,
+        older: &older,
         shares: &shares,
         holds: &holds,
         stand_ins: &stand_ins,
@@ -160,13 +161,6 @@ pub fn place<'a>(change: &Change<'a>, solution: Solution) -> Placement {
         others: change.others,
     };
     let Memory { rows: mut runs, past } = runs::carried(change.previous, change.reports, change.revision.1, next);
-    for (name, revision) in older.values().copied().collect::<BTreeMap<_, _>>() {
-        let mut own =
-            runs::carried(change.previous, change.reports, revision, runs::Next { revision: name, ..next }).rows;
-        for (cluster, _) in older.iter().filter(|(_, (known, _))| *known == name) {
-            runs.insert(cluster.clone(), own.remove(cluster).unwrap_or_default());
-        }
-    }
     let is_fenced =
         |components: &BTreeMap<String, Share>| failover.fences.keys().any(|name| components.contains_key(name));
     let mut rows = Vec::new();

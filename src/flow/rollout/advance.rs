@@ -40,6 +40,8 @@ pub struct Member<'a> {
     pub turn: Turn,
     report: Option<&'a Report>,
     has_candidate: bool,
+    /// The candidate does not fit there in place.
+    pub is_short: bool,
 }
 
 pub enum Outcome {
@@ -141,6 +143,13 @@ impl<'a> Run<'a> {
             self.try_another()?;
         }
         let granted = self.grant();
+        let deadline = self.times(0).deadline;
+        let is_late = |turn: &Turn| {
+            turn.state == TurnState::Updating && turn.unready.is_none() && after(turn.since, deadline) <= self.facts.now
+        };
+        if let Some(words) = self.words(is_late) {
+            return waits(Phase::Blocked, words);
+        }
         if let Some(words) = self.words(|turn| turn.state.is_in_flight() && turn.wave <= self.rollout.wave) {
             return waits(Phase::Progressing, words);
         }
@@ -257,7 +266,7 @@ impl<'a> Run<'a> {
         if let Some(words) = self.words(|turn| !is_proven && (turn.state == TurnState::Blocked || is_suspect(turn))) {
             return waits(Phase::Blocked, words);
         }
-        let pauses = self.members.iter().filter_map(|member| Some((self.pauses_until(member)?, member)));
+        let pauses = self.members.iter().filter_map(|member| Some((self.pauses_until(member, is_proven)?, member)));
         if let Some((end, member)) = pauses.max_by_key(|(end, _)| *end).filter(|(end, _)| *end > self.facts.now) {
             let words = format!("waiting for {} until {end}: {}", member.row.cluster_name, member.turn.message);
             self.look_again(end);
@@ -282,7 +291,7 @@ impl<'a> Run<'a> {
     }
 
     /// Until when the rollout waits for a cluster before it goes on without it: for a while, and for its stand-ins.
-    fn pauses_until(&self, Member { row, turn, .. }: &Member<'_>) -> Option<Timestamp> {
+    fn pauses_until(&self, Member { row, turn, .. }: &Member<'_>, is_proven: bool) -> Option<Timestamp> {
         let times = self.times(turn.wave);
         let is_whole = |cluster: &Uid| {
             let (row, report) =
@@ -296,7 +305,7 @@ impl<'a> Run<'a> {
             _ if self.is_skipped(turn.wave) => return None,
             TurnState::Away if !turn.granted && turn.since <= self.rollout.started => return None,
             TurnState::Away if stand_ins.any(|known| !is_whole(&known.cluster)) => times.deadline,
-            TurnState::NoRoom if self.is_proven() => return None,
+            TurnState::NoRoom if is_proven => return None,
             TurnState::Away | TurnState::NoRoom | TurnState::Unsuitable | TurnState::Blocked => times.fail_after,
             _ => return None,
         };
@@ -312,10 +321,14 @@ impl<'a> Run<'a> {
         }
         let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave));
         let is_next = |turn: &Turn| can_test(turn) && gate.is_none_or(|gate| turn.wave < gate);
-        let running = self.members.iter_mut().filter(|member| !is_scaled_to_zero(member.row));
+        let running = self.members.iter_mut().filter(|member| !is_scaled_to_zero(member.row) && !member.is_short);
         let next = running.map(|member| &mut member.turn).filter(|turn| is_next(turn));
         if let Some(turn) = next.min_by_key(|turn| turn.wave) {
-            turn.wave = wave;
+            let later = std::mem::replace(&mut turn.wave, wave);
+            // Otherwise they would take the untested revision too as soon as they have room.
+            for Member { turn, .. } in self.members.iter_mut().filter(|member| member.turn.state == TurnState::NoRoom) {
+                *turn = Turn { wave: later, since: self.facts.stamp(), ..Turn::default() };
+            }
             return Ok(());
         }
         match self.words(|turn| turn.wave <= wave) {
@@ -347,15 +360,27 @@ impl<'a> Run<'a> {
                 self.rollout.first = Some(row.cluster.clone());
             }
             free = free.saturating_sub(1);
-            let Member { turn, report, row, .. } = &mut self.members[index];
-            // The failure of a superseded candidate is no excuse for this one.
-            turn.was_broken &= self.facts.is_same(&row.revision, &self.rollout.from);
-            (turn.granted, turn.wave, turn.restarts) = (true, turn.wave.min(wave), report.map_or(0, health::restarts));
-            health::enter(turn, self.facts.now, TurnState::Updating, observe::NO_REPORT.into());
-            // No report comes if the candidate finds no room there.
-            self.look_again(self.facts.now.plus_seconds(2));
+            self.give_turn(index);
         }
         outcome
+    }
+
+    fn give_turn(&mut self, index: usize) {
+        let Member { turn, report, row, .. } = &mut self.members[index];
+        // The failure of a superseded candidate is no excuse for this one.
+        let is_stable = self.facts.is_same(&row.revision, &self.rollout.from);
+        turn.was_broken &= is_stable;
+        let lines = || report.iter().flat_map(|report| &report.components);
+        let unchanged = lines().filter(|line| is_stable && !self.difference.components.contains(line.name.as_str()));
+        turn.ignored = unchanged
+            .filter(|line| line.fault.is_some() || health::is_broken(line))
+            .map(|line| line.name.clone())
+            .collect();
+        turn.restarts = health::restarts(lines().filter(|line| !turn.ignored.contains(&line.name)));
+        (turn.granted, turn.wave) = (true, turn.wave.min(self.rollout.wave));
+        health::enter(turn, self.facts.now, TurnState::Updating, observe::NO_REPORT.into());
+        // No report comes if the candidate finds no room there.
+        self.look_again(self.facts.now.plus_seconds(2));
     }
 
     /// The limit of the fleet that keeps a cluster from being updated now, in words.
@@ -391,7 +416,8 @@ impl<'a> Run<'a> {
             drop(self.grant());
         }
         let failed = self.words(|turn| turn.state == TurnState::Failed);
-        match self.count(|turn| !turn.granted) {
+        let is_behind = |turn: &Turn| !turn.granted || turn.state.is_in_flight() && !turn.passed;
+        match self.count(is_behind) {
             0 => {
                 let updated = self.members.iter().filter(|member| member.turn.state != TurnState::NoRoom).count();
                 let failed = failed.map(|words| format!("; failed within the budget in {words}")).unwrap_or_default();
@@ -401,7 +427,7 @@ impl<'a> Run<'a> {
                 )
             }
             _ => {
-                let left = format!("waiting for {} to catch up", self.names(|turn| !turn.granted));
+                let left = format!("waiting for {} to catch up", self.names(is_behind));
                 Outcome::GoesOn(Phase::CatchingUp, trouble.map_or(left.clone(), |words| format!("{left}; {words}")))
             }
         }

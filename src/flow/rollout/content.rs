@@ -78,6 +78,8 @@ impl Content {
 pub(super) struct Difference<'a> {
     /// Components of either revision whose objects differ, or whose pods name objects that do.
     pub components: BTreeSet<&'a str>,
+    /// Objects that differ in more than their metadata.
+    pub changed: BTreeSet<&'a ObjectRef>,
     pub added: Vec<&'a ObjectRef>,
     pub removed: Vec<&'a ObjectRef>,
     /// An object whose change going back does not undo.
@@ -128,6 +130,7 @@ impl<'a> Difference<'a> {
     }
 
     fn note_change(&mut self, object: &'a ObjectRef) {
+        self.changed.insert(object);
         if !REVERSIBLE.contains(&(&object.gvk.group, &object.gvk.kind)) {
             self.irreversible.get_or_insert(object);
         }

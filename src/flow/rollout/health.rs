@@ -47,12 +47,20 @@ pub struct Observation {
     pub verdict: Verdict,
     /// `None` until this generation is applied.
     pub restarts: Option<u32>,
+    /// As of [`progress`].
+    pub progress: u32,
     /// The state and the reason, if no fault here is the candidate's.
     pub excuse: Option<(TurnState, &'static str)>,
 }
 
-pub fn restarts(report: &Report) -> u32 {
-    report.components.iter().fold(0, |sum, line| sum.saturating_add(line.restarts))
+pub fn restarts<'a>(lines: impl IntoIterator<Item = &'a ComponentReport>) -> u32 {
+    lines.into_iter().fold(0, |sum, line| sum.saturating_add(line.restarts))
+}
+
+/// A number that grows as pods are updated and become ready.
+pub fn progress(report: &Report) -> u32 {
+    let counts = report.components.iter().filter_map(|line| line.replicas);
+    counts.fold(0, |sum, count| sum.saturating_add(count.updated).saturating_add(count.ready))
 }
 
 /// The name of a fault of the revision; `Err` with the state of the cluster if the fault is not the revision's.
@@ -152,11 +160,18 @@ pub fn enter(turn: &mut Turn, now: Timestamp, state: TurnState, message: String)
 
 /// Brings a turn up to date. Returns when time alone changes it next.
 pub fn follow(turn: &mut Turn, seen: Observation, times: Times) -> Option<Timestamp> {
-    let Observation { now, heard, verdict, restarts, excuse } = seen;
+    let Observation { now, heard, verdict, restarts, progress, excuse } = seen;
     if is_planted(Bug::FaultIsHealthy) {
         return soak(turn, (now, heard), times);
     }
     let stamp = Timestamp::from_seconds(now.seconds());
+    let is_overdue = |since: Timestamp| after(since, times.fail_after) <= now;
+    let unready = turn.unready.take().filter(|(_, most)| *most >= progress && turn.state == TurnState::Updating);
+    // Time in which a cluster was well or away does not count towards a failure.
+    let was_well = turn.state == TurnState::Soaking && is_overdue(turn.since) && turn.strikes < STRIKES_MAX;
+    if turn.state == TurnState::Away || was_well && matches!(verdict, Verdict::Faulty(..)) {
+        turn.troubled = turn.troubled.and(Some(stamp));
+    }
     let has_restarted = restarts.is_some_and(|restarts| restarts > turn.restarts);
     turn.restarts = restarts.unwrap_or(turn.restarts);
     if has_restarted {
@@ -165,7 +180,6 @@ pub fn follow(turn: &mut Turn, seen: Observation, times: Times) -> Option<Timest
         // The soak starts again.
         enter(turn, now, TurnState::Updating, String::new());
     }
-    let is_overdue = |since: Timestamp| after(since, times.fail_after) <= now;
     let loops = has_restarted && turn.strikes >= STRIKES_MAX && turn.troubled.is_some_and(is_overdue);
     let verdict = match verdict {
         Verdict::Healthy | Verdict::Progressing(_) | Verdict::Unready(_) if loops => {
@@ -192,7 +206,11 @@ pub fn follow(turn: &mut Turn, seen: Observation, times: Times) -> Option<Timest
         }
         (Verdict::Progressing(words), _) => {
             enter(turn, now, TurnState::Updating, words);
-            None
+            [times.fail_after, times.deadline]
+                .map(|time| after(turn.since, time))
+                .into_iter()
+                .filter(|at| *at > now)
+                .min()
         }
         (Verdict::Unready(words), Some((state, _))) if turn.state == state => {
             enter(turn, now, state, words);
@@ -200,11 +218,12 @@ pub fn follow(turn: &mut Turn, seen: Observation, times: Times) -> Option<Timest
         }
         (Verdict::Unready(words), excuse) => {
             enter(turn, now, TurnState::Updating, words.clone());
-            let end = after(turn.since, times.deadline);
+            let (since, _) = *turn.unready.insert(unready.unwrap_or((stamp, progress)));
+            let end = after(since, times.deadline);
             if end <= now {
                 enter(turn, now, excuse.map_or(TurnState::Failed, |(state, _)| state), format!("not ready: {words}"));
             }
-            Some(end)
+            Some(if is_overdue(turn.since) { end } else { end.min(after(turn.since, times.fail_after)) })
         }
         (Verdict::Healthy, _) => soak(turn, (now, heard), times),
     }

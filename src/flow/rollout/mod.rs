@@ -20,7 +20,7 @@ pub use self::{
 use crate::{
     eligibility::Fleet,
     model::{
-        Application, Placement, Policy, Report, Timestamp, Uid,
+        Application, ObjectRef, Placement, Policy, Report, Timestamp, Uid,
         revision::Revision,
         rollout::{FleetRollout, MetricGate, RolloutState, Turn},
     },
@@ -68,8 +68,10 @@ pub struct Facts<'a> {
     pub load: &'a Load,
     /// When this leader last heard the replica of the agent that sends reports.
     pub heard: &'a dyn Fn(&Uid) -> Option<Timestamp>,
-    /// Whether another Application of the namespace names an object.
-    pub is_shared: &'a dyn Fn(&crate::model::ObjectRef) -> bool,
+    /// Whether another Application of the namespace has an object and no longer asks for it.
+    pub is_given_up: &'a dyn Fn(&ObjectRef) -> bool,
+    /// Whether another Application of the namespace asks for an object.
+    pub is_taken_over: &'a dyn Fn(&ObjectRef) -> bool,
     /// The decision of a user about the wave of this index in the rollout of this number.
     pub approval: &'a dyn Fn(u64, usize) -> Option<Approval>,
     /// The last result of this metric gate in the rollout of this number.

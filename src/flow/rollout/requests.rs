@@ -94,7 +94,14 @@ impl Steering<'_> {
             rollout.breached = None;
             let since = self.facts.stamp();
             for turn in self.progress.values_mut().filter(|turn| turn.state == TurnState::Failed) {
-                *turn = Turn { state: TurnState::Updating, since, troubled: None, strikes: 0, ..turn.clone() };
+                *turn = Turn {
+                    state: TurnState::Updating,
+                    since,
+                    troubled: None,
+                    unready: None,
+                    strikes: 0,
+                    ..turn.clone()
+                };
             }
             // An approval that was denied is asked for again.
             self.state.count += 1;

@@ -7,8 +7,9 @@ use std::{
 
 use super::{
     Course, Facts,
-    advance::{Outcome, Run},
+    advance::{Outcome, Run, times},
     content::Difference,
+    health::after,
     requests, served, waves,
 };
 use crate::{
@@ -90,7 +91,7 @@ impl<'a> Steering<'a> {
         for turn in self.progress.values_mut() {
             turn.troubled = turn.troubled.and(Some(now));
             if turn.state.is_in_flight() {
-                turn.since = now;
+                (turn.since, turn.unready) = (now, None);
             }
         }
         if let Some(rollout) = &mut self.state.rollout {
@@ -127,6 +128,11 @@ impl<'a> Steering<'a> {
                     self.plan_again();
                 }
             }
+            // The next rollout may take long to reach the clusters in which this one fails.
+            Some(rollout) if self.is_withdrawn(rollout) => {
+                self.goes_back = true;
+                return self.forget_rollout();
+            }
             Some(rollout) if !is_emergency && !self.is_superseded(rollout) => return,
             _ => self.begin(),
         }
@@ -144,12 +150,20 @@ impl<'a> Steering<'a> {
         // An agent hands an object over only if both Applications change within seconds in its cluster.
         let hands_over = || {
             let Difference { added, removed, .. } = Difference::of(facts.history, &self.stable, facts.newest.0);
-            added.into_iter().chain(removed).any(facts.is_shared)
+            added.into_iter().any(facts.is_given_up) || removed.into_iter().any(facts.is_taken_over)
         };
-        self.policy.type_ == Some(RolloutType::AllAtOnce)
+        let has_gates = self.policy.metric.is_some() || self.policy.waves.iter().any(|wave| wave.approval);
+        let is_suspect =
+            self.state.under_way().is_some() && self.progress.values().any(|turn| turn.state == TurnState::Failed);
+        // A new default of the fleet must not send candidates everywhere that have failed or are untested.
+        let is_candidate =
+            self.state.under_way().is_some_and(|rollout| facts.is_same(facts.newest.0, &rollout.revision));
+        let own_type = || RolloutPolicy::of(facts.policies, &RolloutPolicy::default()).type_;
+        let type_ = if is_candidate { own_type() } else { self.policy.type_ };
+        type_ == Some(RolloutType::AllAtOnce)
             || facts.application.spec.other_scheduler().is_some()
             || self.state.under_way().is_none() && has_nothing_to_protect()
-            || hands_over()
+            || !has_gates && !is_suspect && hands_over()
     }
 
     /// A newer edit waits only for a rollout that has begun and is well.
@@ -159,6 +173,19 @@ impl<'a> Steering<'a> {
             || rollout.breached.is_some()
             || !self.progress.values().any(|turn| turn.granted)
             || self.progress.values().any(is_failing)
+    }
+
+    /// Whether the candidate is unwell, and its clusters go back before a newer edit begins.
+    fn is_withdrawn(&self, rollout: &Rollout) -> bool {
+        let patience = times(&self.policy, 0, true, self.facts.grace_ms).fail_after;
+        let is_stuck = |turn: &Turn| {
+            turn.state == TurnState::Updating && !turn.was_broken && after(turn.since, patience) <= self.facts.now
+        };
+        let turns = || self.progress.values();
+        let is_unwell = rollout.breached.is_some()
+            || turns().any(|turn| turn.state == TurnState::Failing)
+            || turns().any(is_stuck) && !turns().any(|turn| turn.passed);
+        is_unwell && why_not_back(&self.policy, &self.ways_to(&self.stable), &self.stable).is_none()
     }
 
     fn begin(&mut self) {

@@ -10,11 +10,10 @@ use super::{
     load::{BEGINNING_MAX, Slot},
 };
 use crate::{
-    eligibility::Candidate,
     model::{
         Digest, Placement, Uid,
         placement::Row,
-        rollout::{ORDER_LABEL, RolloutPolicy, WavePolicy},
+        rollout::{ORDER_LABEL, Rollout, RolloutPolicy, WavePolicy},
     },
     schedule::{Problem, Running, short_of_room},
 };
@@ -36,12 +35,12 @@ pub fn is_scaled_to_zero(row: &Row) -> bool {
 /// Sorts clusters in the order in which they get the revision `candidate`.
 pub fn sort(facts: &Facts<'_>, previous: &Arc<Placement>, candidate: &str, members: &mut [Member<'_>]) {
     let short = lacking_room(facts, previous, candidate);
-    members.sort_by_cached_key(|Member { row, cluster, turn, .. }| {
+    members.iter_mut().for_each(|member| member.is_short = short.contains(&member.row.cluster));
+    members.sort_by_cached_key(|Member { row, cluster, turn, is_short, .. }| {
         let label: i64 = cluster.labels.get(ORDER_LABEL).and_then(|order| order.parse().ok()).unwrap_or(0);
         // A rollout that was superseded has left its revision there.
         let is_stable = facts.is_same(&row.revision, previous.stable());
-        let is_unsuitable =
-            cluster.cordoned || cluster.draining || is_scaled_to_zero(row) || short.contains(&row.cluster);
+        let is_unsuitable = cluster.cordoned || cluster.draining || is_scaled_to_zero(row) || *is_short;
         let slot = Slot::Beginning(row.cluster.clone());
         let is_busy = facts.load.is_full(&previous.application_uid, &slot, BEGINNING_MAX);
         (!turn.granted, cluster.silent, !turn.was_broken, label, is_unsuitable, is_stable, is_busy, replicas(row))
@@ -80,8 +79,18 @@ pub fn divide(policy: &RolloutPolicy, members: &mut [Member<'_>]) -> Vec<String>
     (0..count).map(|index| name(index).unwrap_or_else(|| (index + 1).to_string())).collect()
 }
 
-/// The wave of a cluster that got its part during the rollout: the first that takes all such clusters, else the last.
-pub fn of_newcomer(policy: &RolloutPolicy, waves: usize, cluster: &Candidate) -> usize {
-    let takes = |wave: &WavePolicy| wave.count.or(wave.percent).is_none() && cluster.is_in(&wave.target);
-    policy.waves.iter().position(takes).unwrap_or(usize::MAX).min(waves.saturating_sub(1))
+/// Gives a wave to the clusters that got their part during the rollout: the first that takes all such clusters, else a
+/// last one. Without waves in the policy, the doubling goes on.
+pub fn add(policy: &RolloutPolicy, rollout: &mut Rollout, members: &mut [Member<'_>], is_new: impl Fn(&Uid) -> bool) {
+    let known = members.iter().filter(|member| !is_new(&member.row.cluster)).count();
+    for (number, member) in (known + 1..).zip(members.iter_mut().filter(|member| is_new(&member.row.cluster))) {
+        let takes = |wave: &WavePolicy| wave.count.or(wave.percent).is_none() && member.cluster.is_in(&wave.target);
+        member.turn.wave = match policy.waves.len() {
+            _ if !rollout.phase.is_under_way() => rollout.wave,
+            0 => number.ilog2() as usize,
+            rest => policy.waves.iter().position(takes).unwrap_or(rest),
+        };
+        let missing = rollout.waves.len()..=member.turn.wave;
+        rollout.waves.extend(missing.map(|index| (index + 1).to_string()));
+    }
 }

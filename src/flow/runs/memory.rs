@@ -35,6 +35,8 @@ const VERSIONS_MAX: usize = 10;
 pub struct Next<'a> {
     /// Name of its revision.
     pub revision: &'a str,
+    /// Clusters that run another revision, each with that revision and its name.
+    pub older: &'a BTreeMap<Uid, (&'a str, &'a Revision)>,
     pub shares: &'a BTreeMap<Uid, BTreeMap<String, Share>>,
     /// Replicas that are to leave a cluster and are still there.
     pub holds: &'a [Hold],
@@ -118,6 +120,67 @@ pub fn carried(
     revision: &Revision,
     next: Next<'_>,
 ) -> Memory {
+    let mut memory = of_revision(previous, reports, revision, next);
+    for (name, older) in next.older.values().copied().collect::<BTreeMap<_, _>>() {
+        let mut own = of_revision(previous, reports, older, Next { revision: name, ..next }).rows;
+        for (cluster, _) in next.older.iter().filter(|(_, (known, _))| *known == name) {
+            memory.keep_older(previous, (cluster, older), own.remove(cluster).unwrap_or_default(), next);
+        }
+    }
+    let mut versions: BTreeMap<(Uid, ObjectRef), Vec<Digest>> = BTreeMap::new();
+    let is_kept = |past: &PastRun| {
+        let versions = versions.entry((past.cluster.clone(), past.run.object.clone())).or_default();
+        let is_kept = versions.len() < VERSIONS_MAX && !versions.contains(&past.run.content);
+        versions.extend(is_kept.then_some(past.run.content));
+        is_kept
+    };
+    let is_present = |past: &PastRun| memory.rows.get(&past.cluster).is_some_and(|runs| runs.contains(&past.run));
+    let newest = std::mem::take(&mut memory.past).into_iter().filter(|past| !is_present(past));
+    memory.past = newest.filter(is_kept).take(PAST_MAX).collect();
+    // As `known` has them.
+    memory.rows.values_mut().for_each(|runs| runs.sort());
+    memory
+}
+
+impl Memory {
+    /// Gives a cluster the runs of its older revision. Ended runs of the newer one are remembered until it takes that.
+    fn keep_older(
+        &mut self,
+        previous: &Placement,
+        (cluster, older): (&Uid, &Revision),
+        mut own: Vec<Run>,
+        next: Next<'_>,
+    ) {
+        let newer = self.rows.remove(cluster).unwrap_or_default();
+        // It replaces a cluster that has the newer version already: the older one must not run after that.
+        for inherited in newer.iter().filter(|run| run.is_elsewhere()) {
+            let mut manifests = older.components.iter().flat_map(|component| &component.manifests);
+            let content =
+                manifests.find(|manifest| manifest.object == inherited.object).and_then(|manifest| manifest.run);
+            let is_older = |run: &Run| run.object == inherited.object && Some(run.content) == content;
+            let ended = self.past.iter().find(|past| is_older(&past.run) && past.cluster_name == inherited.elsewhere);
+            if let Some(ended) = ended.filter(|_| !own.iter().any(|run| is_older(run) && !run.is_elsewhere())) {
+                own.retain(|run| !is_older(run));
+                own.push(ended.clone().elsewhere());
+            }
+        }
+        let ended = newer.into_iter().filter(|run| run.has_ended() && !own.contains(run)).map(|run| {
+            let row = previous.rows.iter().find(|row| row.cluster == *cluster);
+            let cluster_name = row.map(|row| row.cluster_name.clone()).unwrap_or_default();
+            PastRun { cluster: cluster.clone(), cluster_name, system_uid: (next.system_uid)(cluster), run }
+        });
+        self.past.splice(0..0, ended);
+        self.rows.insert(cluster.clone(), own);
+    }
+}
+
+/// The runs if all clusters took this revision. Past runs are in order of age, the newest first.
+fn of_revision(
+    previous: &Placement,
+    reports: &BTreeMap<Uid, Arc<Report>>,
+    revision: &Revision,
+    next: Next<'_>,
+) -> Memory {
     let of_component = |component: &'_ RenderedComponent| -> Vec<(usize, Digest)> {
         let runs = component.manifests.iter().enumerate();
         runs.filter_map(|(index, manifest)| Some((index, manifest.run?))).collect()
@@ -137,18 +200,7 @@ pub fn carried(
         || previous.rows.iter().any(|row| !row.runs.is_empty())
         || reports.values().any(|report| !report.runs.is_empty());
     let replaced = if any_run { before.replaced(&asked, next) } else { Vec::new() };
-    let mut versions: BTreeMap<(Uid, ObjectRef), Vec<Digest>> = BTreeMap::new();
-    let is_kept = |past: &PastRun| {
-        let versions = versions.entry((past.cluster.clone(), past.run.object.clone())).or_default();
-        let is_kept = versions.len() < VERSIONS_MAX && !versions.contains(&past.run.content);
-        versions.extend(is_kept.then_some(past.run.content));
-        is_kept
-    };
-    let newest = replaced.into_iter().chain(std::mem::take(&mut memory.past)).chain(past);
-    memory.past = newest.filter(is_kept).take(PAST_MAX).collect();
-    // As `known` has them.
-    memory.rows.values_mut().for_each(|runs| runs.sort());
-    memory
+    Memory { past: replaced.into_iter().chain(memory.past).chain(past).collect(), rows: memory.rows }
 }
 
 /// The previous placement by cluster, with what is known of its runs.

@@ -260,6 +260,7 @@ fn nothing() -> Next<'static> {
     static REMOVALS: BTreeMap<Uid, Vec<Removal>> = BTreeMap::new();
     static OFF: BTreeMap<Uid, String> = BTreeMap::new();
     Next {
+        older: const { &BTreeMap::new() },
         revision: "pay-v2",
         stand_ins: &[],
         off: &OFF,

@@ -212,7 +212,8 @@ impl Controller {
         if self.settle_paused(now, &stored) {
             return Losses::new();
         }
-        let Some(snapshot) = self.snapshot(now, &stored) else {
+        let rendered = self.snapshot(now, &stored).map(|snapshot| (stored.clone(), snapshot));
+        let Some((stored, snapshot)) = rendered.or_else(|| self.as_last_rendered(&stored)) else {
             self.write(now, &stored, None, None);
             return Losses::new();
         };

@@ -4,7 +4,11 @@ use std::{cell::OnceCell, collections::BTreeSet, sync::Arc};
 
 use serde_json::Value;
 
-use super::{Controller, index::Index, revisions::Snapshot};
+use super::{
+    Controller,
+    index::{Index, StoredApplication},
+    revisions::Snapshot,
+};
 use crate::{
     flow::{
         rollout::{self, Content, Course, Facts, Footprint, Forecast, History, Load},
@@ -98,7 +102,8 @@ impl Controller {
             heard: &|cluster| {
                 self.members.get(cluster).filter(|member| member.sketch.is_some())?.liveness.last_session()
             },
-            is_shared: &|object| self.is_shared(application, object),
+            is_given_up: &|object| self.is_given_up(application, object),
+            is_taken_over: &|object| self.is_taken_over(application, object),
             approval: &|number, wave| {
                 self.index
                     .approvals
@@ -136,6 +141,18 @@ impl Controller {
         let history = Revisions { index: &self.index, application, newest, content: OnceCell::new() };
         let policy = RolloutPolicy::of(&course.policies, &self.index.rollout_settings.defaults);
         rollout::forecast(&history, (previous, course), &policy, self.settings.grace_ms)
+    }
+
+    /// The Application as of its newest revision, while a rollout is active: an edit that cannot be rendered must not stop the
+    /// way back.
+    pub(super) fn as_last_rendered(&self, stored: &StoredApplication) -> Option<(StoredApplication, Snapshot)> {
+        let application = &stored.view.metadata.uid;
+        self.index.placement(application)?.rollout.active()?;
+        let newest = Snapshot::stored(self.index.newest(application)?);
+        let history = Revisions { index: &self.index, application, newest: &newest, content: OnceCell::new() };
+        let mut stored = stored.clone();
+        Arc::make_mut(&mut stored.view).spec.policies = history.policies(&newest.name)?;
+        Some((stored, newest))
     }
 
     /// Notes what the rollout of an Application occupies, by the placement that is stored or being written.

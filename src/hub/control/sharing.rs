@@ -7,6 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher},
     hash::{Hash, Hasher},
+    sync::Arc,
 };
 
 use super::{Controller, index::Touched, reservations::Reserved};
@@ -88,19 +89,25 @@ impl Controller {
         runs_here.reduce(|one, other| one || other) == Some(false)
     }
 
-    /// Whether another Application of the namespace asks for the object, or has it in its stable revision, or had it in the
-    /// revision before and has yet to remove it.
-    pub(super) fn is_shared(&self, application: &Application, object: &ObjectRef) -> bool {
-        let lists = |revision: &Revision| revision.components.iter().any(|component| component.lists(object));
-        let has = |other: &Uid, placement: &Placement| {
+    /// Whether another Application of the namespace asks for the object.
+    pub(super) fn is_taken_over(&self, application: &Application, object: &ObjectRef) -> bool {
+        let others = self.index.names.naming(object).into_iter().filter(|other| self.is_beside(other, application));
+        let mut newest = others.filter_map(|other| self.index.newest(other));
+        newest.any(|newest| newest.revision.components.iter().any(|component| component.lists(object)))
+    }
+
+    /// Whether another Application of the namespace no longer asks for the object, and has yet to remove it.
+    pub(super) fn is_given_up(&self, application: &Application, object: &ObjectRef) -> bool {
+        let others = self.index.names.naming(object).into_iter().filter(|other| self.is_beside(other, application));
+        let has = |placement: Arc<Placement>| {
+            let stable = self.index.snapshot(&placement.application_uid, placement.stable());
             let mut removals = placement.rows.iter().flat_map(|row| row.removals.iter().chain(&row.withheld));
-            self.index.snapshot(other, placement.stable()).is_some_and(|stable| lists(&stable.revision))
-                || removals.any(|removal| removal.object.is_same(object))
+            removals.any(|removal| removal.object.is_same(object) && removal.is_given_up())
+                || stable
+                    .is_some_and(|stable| stable.revision.components.iter().any(|component| component.lists(object)))
+                    && !self.is_taken_over(application, object)
         };
-        self.index.names.naming(object).into_iter().filter(|other| self.is_beside(other, application)).any(|other| {
-            self.index.newest(other).is_some_and(|newest| lists(&newest.revision))
-                || self.placement(other).is_some_and(|placement| has(other, &placement))
-        })
+        others.filter_map(|other| self.placement(other)).any(has)
     }
 
     /// Whether an Application runs the component of this object in the cluster; `None` if it does not list the object.

@@ -1,6 +1,6 @@
 //! Rollouts: the policy, what a placement stores about them, requests of users, and `status.rollout`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -165,6 +165,12 @@ pub struct Turn {
     /// How often restarts were reported since then.
     #[serde(skip_serializing_if = "is_default")]
     pub strikes: u32,
+    /// Since when it is unready without progress, and the most pods that were updated and ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unready: Option<(Timestamp, u32)>,
+    /// Components that the candidate does not change, and that were faulty before it came.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ignored: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]

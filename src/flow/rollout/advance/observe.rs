@@ -1,6 +1,7 @@
 //! Which clusters take part in a rollout, and the state of each.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -34,26 +35,35 @@ impl<'a> Run<'a> {
     ) -> Self {
         let difference = Difference::of(facts.history, &rollout.from, &rollout.revision);
         let is_changed = |name: &String| difference.components.contains(name.as_str());
+        let candidate =
+            facts.history.revision(&rollout.revision).map(|revision| &*revision.components).unwrap_or_default();
+        // Such a cluster could report nothing, so it loses its components only when the candidate is stable.
+        let is_emptied = |row: &Row| {
+            difference.added.is_empty() && candidate.iter().all(|known| !row.components.contains_key(&known.name))
+        };
         // A cluster in which nothing changes would pass any revision. If components are only added, all may change.
-        let changes_any = previous
-            .rows
-            .iter()
-            .any(|row| row.components.keys().any(is_changed) && facts.is_same(&row.revision, &rollout.from));
+        let changes = |row: &Row| row.components.keys().any(is_changed) && !is_emptied(row);
+        let changes_any = previous.rows.iter().any(|row| changes(row) && facts.is_same(&row.revision, &rollout.from));
         let is_planned = rollout.plan.is_some() && progress.values().any(|turn| turn.granted);
         let member = |row: &'a Row| {
             let cluster = facts.fleet.get(&row.cluster).filter(|cluster| !cluster.deleting && !row.only_removes())?;
             let has_candidate = facts.is_same(&row.revision, &rollout.revision);
             let takes_part = || {
-                !changes_any && !is_planned
-                    || row.components.keys().any(is_changed)
+                !changes_any && !is_planned && !is_emptied(row)
+                    || changes(row)
                     || !facts.is_same(&row.revision, &rollout.from)
             };
-            let first = || {
-                let wave = waves::of_newcomer(policy, rollout.waves.len(), cluster);
-                takes_part().then(|| Turn { wave, since: facts.stamp(), granted: has_candidate, ..Turn::default() })
-            };
+            let first =
+                || takes_part().then(|| Turn { since: facts.stamp(), granted: has_candidate, ..Turn::default() });
             let turn = progress.get(&row.cluster).cloned().or_else(first)?;
-            Some(Member { row, cluster, turn, report: facts.reports.get(&row.cluster).map(Arc::as_ref), has_candidate })
+            Some(Member {
+                row,
+                cluster,
+                turn,
+                report: facts.reports.get(&row.cluster).map(Arc::as_ref),
+                has_candidate,
+                is_short: false,
+            })
         };
         let mut members: Vec<Member<'a>> = previous.rows.iter().filter_map(member).collect();
         // Later, a cluster that is only starting its first pods would look the same.
@@ -66,6 +76,8 @@ impl<'a> Run<'a> {
         if !is_planned && rollout.phase.is_under_way() {
             (rollout.waves, rollout.plan) = (waves::divide(policy, &mut members), Some(waves::digest(policy)));
             rollout.wave = rollout.wave.min(rollout.waves.len() - 1);
+        } else {
+            waves::add(policy, rollout, &mut members, |cluster| !progress.contains_key(cluster));
         }
         Self { facts, previous, policy, number, rollout, difference, members, until: None }
     }
@@ -78,15 +90,6 @@ impl<'a> Run<'a> {
                 self.look_again(next);
             }
             self.members[index].turn = turn;
-        }
-        // A cluster that was passed over for lack of room must not take an untested revision when room comes.
-        if !self.is_proven() && self.members.iter().any(|member| member.has_candidate) {
-            let next = (self.rollout.wave + 1).min(self.rollout.waves.len().saturating_sub(1));
-            for Member { turn, .. } in self.members.iter_mut().filter(|member| member.turn.state == TurnState::NoRoom) {
-                if next > turn.wave {
-                    *turn = Turn { wave: next, since: self.facts.stamp(), ..Turn::default() };
-                }
-            }
         }
     }
 
@@ -121,6 +124,8 @@ impl<'a> Run<'a> {
             None => return Some(now),
             Some(heard) => {
                 let report = member.report.filter(|report| report.generation == row.generation);
+                let report = report.map(|report| self.about_candidate(report, turn));
+                let report = report.as_deref();
                 let mut unhealthy =
                     report.iter().flat_map(|report| &report.components).filter(|line| !line.healthy).peekable();
                 let excuse = match unhealthy.peek().is_some() && unhealthy.all(|line| bad_before.contains(&line.name)) {
@@ -130,8 +135,10 @@ impl<'a> Run<'a> {
                 let verdict = report
                     .map_or_else(|| Verdict::Progressing(NO_REPORT.into()), |report| health::verdict(row, report));
                 // Restarts of workloads that are not written yet are missing, and would look new afterwards.
-                let restarts = report.filter(|report| report.applied).map(health::restarts);
-                let seen = Observation { now, heard, verdict, restarts, excuse };
+                let restarts =
+                    report.filter(|report| report.applied).map(|report| health::restarts(&report.components));
+                let seen =
+                    Observation { now, heard, verdict, restarts, progress: report.map_or(0, health::progress), excuse };
                 let mut times = self.times(turn.wave);
                 if is_catching_up {
                     // A stable revision is not rejected, so no failure is final.
@@ -142,6 +149,17 @@ impl<'a> Run<'a> {
         };
         health::enter(turn, now, state, message);
         None
+    }
+
+    /// A report without faults and Jobs that are older than the candidate.
+    fn about_candidate<'r>(&self, report: &'r Report, turn: &Turn) -> Cow<'r, Report> {
+        let mut report = Cow::Borrowed(report);
+        if !turn.ignored.is_empty() || !report.runs.is_empty() {
+            let Report { components, runs, .. } = report.to_mut();
+            components.retain(|line| !turn.ignored.contains(&line.name));
+            runs.retain(|run| self.difference.changed.contains(&run.object));
+        }
+        report
     }
 
     fn why_kept(&self, row: &Row) -> String {

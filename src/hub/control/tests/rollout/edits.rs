@@ -1,6 +1,7 @@
 //! Edits, scales, joins and losses in the middle of a rollout.
 
 use super::*;
+use crate::model::run::{Run, RunState};
 
 #[test]
 fn scales_and_edits_without_a_rollout_reach_all_clusters_at_once() {
@@ -126,4 +127,81 @@ fn a_renamed_component_stays_where_it_was_whether_it_fails_or_not() {
         assert!(story.images().ends_with(" o o"));
         assert_eq!((story.after_steps(3), story.replicas()), (expected.into(), vec![4; 3]));
     }
+}
+
+#[test]
+fn clusters_go_back_before_a_newer_edit_replaces_a_failing_candidate() {
+    let mut story = Story::new(3, json!({}));
+    story.set_image("n");
+    story.world.pass(STEP_MS);
+    story.set_image("p");
+    story.fail("b", "n", Fault::CrashLoop);
+    story.world.settle();
+    assert_eq!(story.images(), "p o o");
+}
+
+#[test]
+fn a_fix_does_not_wait_for_the_deadline_of_a_candidate_that_never_gets_ready() {
+    let mut story = Story::new(2, json!({}));
+    story.set_image("n");
+    story.world.agent("a").unready = true;
+    story.set_image("p");
+    assert_eq!([story.images(), story.after_steps(1)], ["n o", "p o"]);
+}
+
+#[test]
+fn neither_a_new_default_nor_an_edit_that_cannot_be_rendered_stops_the_way_back() {
+    let mut story = Story::new(3, json!({}));
+    story.set_image("x");
+    story.world.set_rollouts(json!({"type": "AllAtOnce"}));
+    story.edit(|spec| spec["components"][0]["type"] = "unknown".into());
+    assert_eq!((story.after_steps(1), story.reached("x")), ("o o o".into(), 1));
+}
+
+#[test]
+fn rule_05_a_component_stays_fenced_when_its_rename_is_rolled_back() {
+    let mut story = Story::new(1, json!({}));
+    let fenced =
+        |name| json!([{"type": "failover", "properties": {"fencing": "Required", "fencedComponents": [name]}}]);
+    story.edit(|spec| spec["policies"] = fenced("web"));
+    story.edit(|spec| (spec["components"][0]["name"], spec["policies"]) = ("shop".into(), fenced("shop")));
+    story.ask(json!({"action": "rollback"}));
+    story.world.settle();
+    let fences = story.world.placement(&story.web).expect("a placement").failover.fences;
+    assert_eq!(Vec::from_iter(fences.keys()), ["web"]);
+}
+
+#[test]
+fn a_cluster_that_replaces_the_first_one_runs_neither_version_of_its_job() {
+    let job = |image| {
+        let pod = json!({"restartPolicy": "Never", "containers": [{"name": "job", "image": image}]});
+        json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "job"}, "spec": {"template": {"spec": pod}}})
+    };
+    let complete = |story: &mut Story, cluster| {
+        let manifest = story.world.controller.index.newest(&story.web).expect("a revision").revision.components[1]
+            .manifests[0]
+            .clone();
+        let (content, state) = (manifest.run.expect("a run"), RunState::Succeeded);
+        let run = Run { object: manifest.object, content, state, elsewhere: String::new(), message: String::new() };
+        story.world.agent(cluster).runs = vec![run];
+        story.world.settle();
+        content
+    };
+    let runs_in_c = |story: &mut Story| {
+        let runs = story.world.agent("c").works.values().flat_map(|work| &work.runs);
+        Vec::from_iter(runs.filter(|run| run.has_ended()).map(|run| run.content))
+    };
+    let mut story = Story::new(2, json!({}));
+    story.set_image_with("o", job("1"));
+    story.after_steps(2);
+    let [_, first] = ["a", "b"].map(|cluster| complete(&mut story, cluster));
+    story.set_image_with("n", job("2"));
+    let second = complete(&mut story, "a");
+    story.join();
+    story.edit_cluster("a", |cluster| cluster["spec"]["drain"] = true.into());
+    assert_eq!(runs_in_c(&mut story).len(), 1);
+    assert!([first, second].contains(&runs_in_c(&mut story)[0]));
+    story.after_steps(3);
+    assert_eq!(runs_in_c(&mut story), [second]);
+    story.expect_rest();
 }

@@ -140,3 +140,41 @@ fn a_revision_without_objects_is_rejected() {
     assert_eq!((story.after_steps(1), story.replicas()), ("o o".into(), vec![4, 4]));
     story.expect("Ready", "v2: it has no objects");
 }
+
+#[test]
+fn an_old_fault_of_an_unchanged_component_rejects_nothing() {
+    let mut story = Story::new(3, json!({}));
+    story.edit(|spec| {
+        let mut worker = spec["components"][0].clone();
+        (worker["name"], worker["properties"]["image"]) = ("worker".into(), "w".into());
+        spec["components"] = json!([spec["components"][0], worker]);
+    });
+    story.after_steps(2);
+    story.fail("a", "w", Fault::CrashLoop);
+    story.world.settle();
+    story.set_image("n");
+    assert_eq!(story.after_steps(2), "nw nw nw");
+}
+
+#[test]
+fn a_short_fault_long_after_a_restart_rejects_nothing() {
+    let mut story = Story::new(2, json!({"soak": "5m"}));
+    story.set_image("n");
+    story.world.agent("a").restarts = 1;
+    story.after_steps(2);
+    story.fail("a", "n", Fault::BadPod);
+    story.world.settle();
+    story.world.agent("a").faults.clear();
+    assert_eq!(story.after_steps(5), "n n");
+}
+
+#[test]
+fn clusters_that_waited_for_room_do_not_all_take_an_untested_revision() {
+    let mut story = Story::new(3, json!({}));
+    story.world.agents.values_mut().for_each(|agent| agent.room = 4);
+    story.world.settle();
+    story.edit(|spec| spec["components"][0]["properties"] = json!({"image": "x", "cpu": "200m"}));
+    assert_eq!(story.after_steps(4), "o o o");
+    story.world.agents.values_mut().for_each(|agent| agent.room = 100);
+    assert_eq!((story.after_steps(2), story.reached("x")), ("o o o".into(), 1));
+}

@@ -140,3 +140,14 @@ fn the_fleet_limits_the_rollouts_that_run_at_once() {
         assert_eq!(updated(&world), 42);
     }
 }
+
+#[test]
+fn the_doubling_goes_on_for_clusters_that_come_during_the_rollout() {
+    let mut story = Story::new(2, json!({}));
+    story.set_image("n");
+    (0..4).for_each(|_| story.join());
+    story.world.settle();
+    story.scale(24);
+    story.after_steps(1);
+    assert_eq!(story.reached("n"), 3);
+}
