@@ -62,7 +62,7 @@ pub fn queries(course: &Course, application: &ObjectName, fleet: &Fleet) -> Opti
 
 /// From when a reading covers the last soak that has ended. Stored times are rounded down to seconds.
 pub(super) fn valid_from<'a>(turns: impl Iterator<Item = &'a Turn>) -> Option<Timestamp> {
-    turns.filter(|turn| turn.state == TurnState::Healthy).map(|turn| turn.since.plus_seconds(1)).max()
+    turns.filter(|turn| turn.passed).map(|turn| turn.since.plus_seconds(1)).max()
 }
 
 /// When to ask after a query at `asked`: after the interval, or earlier if the wave waits only for the metric.
