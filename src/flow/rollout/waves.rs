@@ -18,6 +18,9 @@ use crate::{
     schedule::{Problem, Running, short_of_room},
 };
 
+/// A label value cannot begin with a minus sign, so the default leaves numbers for clusters that go earlier.
+const DEFAULT_ORDER: i64 = 100;
+
 /// Of all in a policy that decides which cluster is in which wave.
 pub fn digest(policy: &RolloutPolicy) -> Digest {
     let selection = |wave: &WavePolicy| json!([wave.name, wave.target, wave.count, wave.percent]);
@@ -37,7 +40,7 @@ pub fn sort(facts: &Facts<'_>, previous: &Arc<Placement>, candidate: &str, membe
     let short = lacking_room(facts, previous, candidate);
     members.iter_mut().for_each(|member| member.is_short = short.contains(&member.row.cluster));
     members.sort_by_cached_key(|Member { row, cluster, turn, is_short, .. }| {
-        let label: i64 = cluster.labels.get(ORDER_LABEL).and_then(|order| order.parse().ok()).unwrap_or(0);
+        let label: i64 = cluster.labels.get(ORDER_LABEL).and_then(|order| order.parse().ok()).unwrap_or(DEFAULT_ORDER);
         // A rollout that was superseded has left its revision there.
         let is_stable = facts.is_same(&row.revision, previous.stable());
         let is_unsuitable = cluster.cordoned || cluster.draining || is_scaled_to_zero(row) || *is_short;

@@ -19,7 +19,7 @@ mod policy;
 pub mod request;
 mod status;
 
-/// On a Cluster: an integer, 0 by default. Clusters with a lower one get a new revision first.
+/// On a Cluster: an integer, 100 by default. Clusters with a lower one get a new revision first.
 pub const ORDER_LABEL: &str = "hanse.dev/rollout-order";
 /// On an Application, with the value `true`: nothing of it changes. KubeVela defines it.
 pub const PAUSE_LABEL: &str = "controller.core.oam.dev/pause";

@@ -37,7 +37,7 @@ fn the_first_cluster_is_a_small_one_that_is_well_unless_a_label_says_otherwise()
     assert_eq!(story.images(), "o o o n");
 
     let mut story = Story::new(3, json!({}));
-    story.edit_cluster("c", |cluster| cluster["metadata"]["labels"][ORDER_LABEL] = "-1".into());
+    story.edit_cluster("c", |cluster| cluster["metadata"]["labels"][ORDER_LABEL] = "1".into());
     story.set_image("n");
     assert_eq!(story.images(), "o o n");
 }
