@@ -174,7 +174,10 @@ impl Place<'_, '_> {
         let own = old.replicas?;
         let mut successors = self.successors(until).filter(|new| new.replicas.is_some());
         let new = successors.next().filter(|new| mode_of(self.change.policies, &new.name) == "Divided")?;
-        let wanted = u64::from(new.replicas.as_ref()?.count);
+        let name = &old.component.name;
+        // Clusters that do not have the new revision yet keep their part of the total.
+        let kept = self.shares.values().filter_map(|shares| shares.get(name)?.replicas);
+        let wanted = u64::from(kept.fold(new.replicas.as_ref()?.count, u32::saturating_sub));
         let shares = self.shares.values().filter_map(|shares| shares.get(&new.name)?.replicas);
         let ordered: u64 = shares.map(u64::from).sum();
         if successors.next().is_some() || ordered >= wanted || !self.is_heard(&self.row.cluster) {
@@ -183,13 +186,13 @@ impl Place<'_, '_> {
         let rows = &self.change.previous.rows;
         let ready = rows.iter().filter_map(|row| Some(self.line(row, new)?.replicas?.ready));
         let ready = ready.map(u64::from).sum::<u64>().min(ordered);
-        let name = &old.component.name;
         let is_crowded = || self.change.crowding.iter().any(|(_, crowding)| crowding == name);
         let helps = ready == ordered && (ordered > 0 || is_crowded());
         let ahead = if helps { (wanted / AHEAD).max(1) } else { 0 };
         let runs = |row: &Row| {
             let stayed = row.staying.get(name).map(|staying| staying.replicas);
-            u64::from(stayed.or_else(|| Some(row.components.get(name)?.replicas)).flatten().unwrap_or(0))
+            let runs = stayed.or_else(|| Some(row.components.get(name)?.replicas)).flatten();
+            u64::from(runs.filter(|_| self.share(&row.cluster, old.component).is_none()).unwrap_or(0))
         };
         let all: u64 = rows.iter().map(runs).sum();
         let rest = wanted.saturating_sub(ready + ahead).min(all);
