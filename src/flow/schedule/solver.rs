@@ -215,11 +215,25 @@ impl<'a> Solver<'a> {
         for component in &group.components {
             let places =
                 problem.found.iter().filter_map(|(uid, found)| Some((fleet.id(uid)?, found.get(&component.name)?)));
-            let places: BTreeMap<Id, &Share> = places.filter(|(id, _)| may_run(id)).collect();
+            let is_free = group.spread == Spread::Divided && !component.may_have_data();
+            let is_open = |id: &Id| !is_free || self.can_resume(*id, component);
+            let places: BTreeMap<Id, &Share> = places.filter(|(id, _)| may_run(id) && is_open(id)).collect();
             if !places.is_empty() {
                 self.previous.entry(&component.name).or_insert(places);
             }
         }
+    }
+
+    /// Whether a cluster in which the objects of a component were found can run it now. A total that started in another
+    /// one would run nowhere, or take room that is not known.
+    fn can_resume(&self, id: Id, component: &RenderedComponent) -> bool {
+        let (problem, cluster) = (self.problem, self.fleet.uid(id));
+        let rows = problem.previous.iter().flat_map(|previous| &previous.rows).filter(|row| row.cluster == *cluster);
+        let is_removed =
+            rows.flat_map(|row| &row.removals).any(|removal| Some(&removal.object) == component.main_object());
+        problem.waits_with(cluster).is_none()
+            && problem.lost.get(cluster).is_none_or(|loss| !loss.is_silent())
+            && (!is_removed || self.fleet.at(id).room.is_some())
     }
 
     fn eligibility(&mut self, policies: &Policies, group: &Group<'a>, found: Option<Found<'_>>) -> GroupEligibility {
