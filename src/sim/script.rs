@@ -470,6 +470,7 @@ mod tests {
         what_a_component_is_called_matters_to_nothing_else
         no_edit_reaches_all_clusters_at_once
         waves_follow_the_policy
+        each_changed_component_is_tested_in_one_cluster
         users_steer_a_rollout
         a_rollout_passes_clusters_that_cannot_test_it
     }

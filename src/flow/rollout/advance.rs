@@ -86,6 +86,10 @@ pub fn concurrent(policy: &RolloutPolicy, wave: usize, size: usize) -> usize {
     limit.and_then(|limit| limit.of(size)).map_or(usize::MAX, |limit| limit.max(1))
 }
 
+fn runs(row: &Row, component: &str) -> bool {
+    row.components.get(component).is_some_and(|share| share.replicas != Some(0))
+}
+
 fn waits(phase: Phase, message: String) -> Check {
     Err(Outcome::GoesOn(phase, message))
 }
@@ -346,10 +350,15 @@ impl<'a> Run<'a> {
         let mut free = limit.saturating_sub(self.count(|turn| turn.state.is_in_flight() && !turn.passed));
         let gate = (wave + 1..self.rollout.waves.len()).find(|wave| self.needs_approval(*wave)).unwrap_or(usize::MAX);
         let (mut begins, mut outcome) = (self.count(|turn| turn.granted) == 0, Ok(()));
+        let untested = if is_unlimited { Vec::new() } else { self.untested() };
+        let in_flight = || self.members.iter().filter(|member| member.turn.state.is_in_flight());
+        let mut in_test: Vec<&str> =
+            untested.iter().copied().filter(|name| in_flight().any(|member| runs(member.row, name))).collect();
         for index in 0..self.members.len() {
             let Member { turn, row, .. } = &self.members[index];
             let is_urgent = turn.was_broken && turn.wave < gate;
-            if turn.state != TurnState::Pending || !is_urgent && (turn.wave > wave || free == 0) {
+            let is_early = turn.wave > wave || free == 0 || in_test.iter().any(|name| runs(row, name));
+            if turn.state != TurnState::Pending || !is_urgent && is_early {
                 continue;
             }
             if let Some(words) = self.full_slot(&self.members[index], begins).filter(|_| !is_urgent) {
@@ -360,9 +369,20 @@ impl<'a> Run<'a> {
                 self.rollout.first = Some(row.cluster.clone());
             }
             free = free.saturating_sub(1);
+            in_test.extend(untested.iter().filter(|name| runs(row, name)));
             self.give_turn(index);
         }
         outcome
+    }
+
+    /// Changed components that the clusters which have passed do not run. Each goes to one cluster first.
+    fn untested(&self) -> Vec<&'a str> {
+        let passed = || self.members.iter().filter(|member| member.turn.passed);
+        let candidate = self.facts.history.revision(&self.rollout.revision).filter(|_| passed().next().is_some());
+        let names =
+            candidate.into_iter().flat_map(|revision| revision.components.iter()).map(|known| known.name.as_str());
+        let changed = names.filter(|name| self.difference.components.contains(name));
+        changed.filter(|name| !passed().any(|member| runs(member.row, name))).collect()
     }
 
     fn give_turn(&mut self, index: usize) {

@@ -16,7 +16,11 @@ use crate::{
         Fleet,
         policies::{Policies, Spread},
     },
-    model::{Placement, Uid, placement::Share, revision::RenderedComponent},
+    model::{
+        Placement, Uid,
+        placement::{Row, Share},
+        revision::RenderedComponent,
+    },
 };
 
 /// Which clusters may take the revision that is placed; [`crate::rollout`] says so.
@@ -58,13 +62,16 @@ impl Problem {
     /// Whether more replicas of a component are for the clusters that take the candidate with this decision. Otherwise the
     /// first clusters would get a part of every increase of a new total.
     pub(super) fn is_for_next_clusters(&self, component: &str) -> bool {
-        let mut rows = self.previous.iter().flat_map(|previous| &previous.rows);
-        self.is_new(component)
-            && rows.any(|row| {
-                self.running.revisions.contains_key(&row.revision)
-                    && self.waits_with(&row.cluster).is_none()
-                    && !row.only_removes()
-            })
+        self.is_new(component) && self.next_rows().next().is_some()
+    }
+
+    /// Clusters that may take the revision and do not have it yet.
+    fn next_rows(&self) -> impl Iterator<Item = &Row> {
+        self.previous.iter().flat_map(|previous| &previous.rows).filter(|row| {
+            self.running.revisions.contains_key(&row.revision)
+                && self.waits_with(&row.cluster).is_none()
+                && !row.only_removes()
+        })
     }
 
     /// The part of the Application that has its turn, and the whole: in replicas of a total if there is one, else in clusters.
@@ -97,7 +104,10 @@ impl Problem {
             {
                 let runs = previous.counts(name).into_iter().filter(|(cluster, _)| !self.lost.contains_key(cluster));
                 let part = (u64::from(replicas.count) * taking).div_ceil(all.max(1)) as u32;
-                replicas.count = part.max(runs.map(|(_, count)| count).sum()).min(replicas.count);
+                // A cluster without a replica of it would pass without a test.
+                let next = self.next_rows().filter(|row| !row.components.contains_key(name)).count() as u32;
+                replicas.count =
+                    part.max(runs.map(|(_, count)| count).fold(next, u32::saturating_add)).min(replicas.count);
             }
         }
         self.components = Arc::from(components);
