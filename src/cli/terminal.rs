@@ -24,7 +24,7 @@ impl LiveText {
 
 /// Of the terminal, in characters.
 pub fn width() -> usize {
-    comfy_table::Table::new().width().map_or(WIDTH, usize::from).max(WIDTH / 2)
+    comfy_table::Table::new().width().filter(|width| *width > 0).map_or(WIDTH, usize::from).max(WIDTH / 2)
 }
 
 /// A reader that went away (`| head`) is no reason to fail.

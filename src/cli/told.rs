@@ -61,8 +61,8 @@ pub fn account(told: &Account) -> String {
     );
     notes.extend(told.progress.clone());
     notes.extend(told.revision.map(|revision| match told.settled {
-        true => format!("as of revision {revision}; nothing would change"),
-        false => format!("as of revision {revision}"),
+        true => format!("as of store revision {revision}; nothing would change"),
+        false => format!("as of store revision {revision}"),
     }));
     notes.extend(told.rollout.iter().map(|known| format!("\n{}", forecast(known))));
     format!("{table}\n\n{}", notes.join("\n"))
@@ -189,7 +189,7 @@ pub fn drill(told: &Drill) -> String {
     notes.extend(
         told.reserve.iter().map(|it| format!("reserve: the worst single loss is {}; it {}", it.loss, need(&it.need))),
     );
-    notes.extend(told.revision.map(|revision| format!("as of revision {revision}")));
+    notes.extend(told.revision.map(|revision| format!("as of store revision {revision}")));
     format!("{table}\n\n{}", notes.join("\n"))
 }
 

@@ -76,7 +76,9 @@ pub fn forecast(
             let retry = command("rollout retry", &previous.application);
             (
                 Delivery::Rejected,
-                format!("these manifests were rejected as {revision}: {why}; apply them, then: {retry}"),
+                format!(
+                    "these manifests were rejected as {revision}: {why}; to try them again after the apply: {retry}"
+                ),
             )
         }
         (Some(Withheld::Rejected(rejection)), ..) => {
