@@ -256,7 +256,10 @@ pub fn aligned(lines: &[Vec<String>]) -> String {
         .map(|column| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0))
         .collect();
     let text = lines.iter().map(|line| {
-        let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
+        let cells = line
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| super::terminal::printable(cell) + &" ".repeat(width - cell.chars().count()));
         cells.collect::<Vec<_>>().join("   ").trim_end().to_owned()
     });
     text.collect::<Vec<_>>().join("\n")

@@ -142,6 +142,6 @@ fn log_to_stderr(default: &str) {
 }
 
 fn fail(error: &anyhow::Error) -> ExitCode {
-    eprintln!("error: {error:#}");
+    format!("error: {error:#}").lines().for_each(|line| eprintln!("{}", terminal::printable(line)));
     ExitCode::FAILURE
 }

@@ -41,3 +41,8 @@ pub fn wrap(text: &str, width: usize) -> String {
     };
     text.lines().map(broken).collect::<Vec<_>>().join("\n")
 }
+
+/// Text of other users, members or servers, which must not control the terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}

@@ -146,7 +146,8 @@ fn changes_at(path: &str, old: &Value, new: &Value) -> Vec<String> {
     let mut found = Vec::new();
     if let Some((before, after)) = parts(old).zip(parts(new)) {
         for key in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
-            let inner = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+            let name = cut(key.clone(), crate::model::text::WORD_BYTES_MAX);
+            let inner = if path.is_empty() { name } else { format!("{path}.{name}") };
             let is_wrapper = ["components", "properties", "traits", "objects"].contains(&key.as_str());
             match (before.get(key), after.get(key)) {
                 (Some(old), Some(new)) => found.extend(changes_at(if is_wrapper { path } else { &inner }, old, new)),

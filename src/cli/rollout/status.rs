@@ -8,6 +8,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{Target, status_of};
+use crate::cli::terminal::printable;
 use crate::{
     cli::{
         admin::aligned,
@@ -178,11 +179,6 @@ impl Progress {
         }
         lines.iter().chain([&self.headline]).map(|line| printable(line)).collect()
     }
-}
-
-/// Messages quote member clusters, which must not control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 /// The filled characters of a cluster's bar. Its steps: it has the revision, the revision is ready, the soak is complete.

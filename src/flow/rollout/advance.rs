@@ -30,6 +30,8 @@ mod observe;
 const SOAK_GRACES: u64 = 6;
 const FAIL_AFTER_GRACES: u64 = 6;
 const DEADLINE_GRACES: u64 = 60;
+/// Other rollouts wait for one wave at most this long: an hour.
+const SLOT_GRACES: u64 = 360;
 /// Between two looks at something that sends no report, such as a beat.
 const POLL_MS: i64 = 500;
 
@@ -112,7 +114,13 @@ impl<'a> Run<'a> {
     }
 
     /// The turns to store, and when to look again.
-    pub fn finish(self) -> (BTreeMap<Uid, Turn>, Option<Timestamp>) {
+    pub fn finish(mut self) -> (BTreeMap<Uid, Turn>, Option<Timestamp>) {
+        let slow_from = after(self.rollout.since, SLOT_GRACES * self.facts.grace_ms);
+        let runs = self.rollout.phase == Phase::Progressing;
+        self.rollout.is_slow = runs && slow_from <= self.facts.now;
+        if runs && !self.rollout.is_slow {
+            self.look_again(slow_from);
+        }
         if self.is_proven() {
             self.rollout.first = None;
         }
@@ -243,7 +251,9 @@ impl<'a> Run<'a> {
 
     fn check_approval(&mut self) -> Check {
         let wave = self.rollout.wave;
-        if !self.needs_approval(wave) || self.count(|turn| turn.wave >= wave) == 0 {
+        // Objects may come and go in clusters that take no part, when the candidate becomes stable.
+        let has_same_objects = self.difference.added.is_empty() && self.difference.removed.is_empty();
+        if !self.needs_approval(wave) || has_same_objects && self.count(|turn| turn.wave >= wave) == 0 {
             return Ok(());
         }
         let name = self.rollout.waves.get(wave).cloned().unwrap_or_default();
@@ -391,7 +401,9 @@ impl<'a> Run<'a> {
         let is_stable = self.facts.is_same(&row.revision, &self.rollout.from);
         turn.was_broken &= is_stable;
         let lines = || report.iter().flat_map(|report| &report.components);
-        let unchanged = lines().filter(|line| is_stable && !self.difference.components.contains(line.name.as_str()));
+        let unchanged = lines()
+            .filter(|line| row.components.contains_key(&line.name))
+            .filter(|line| is_stable && !self.difference.components.contains(line.name.as_str()));
         turn.ignored = unchanged
             .filter(|line| line.fault.is_some() || health::is_broken(line))
             .map(|line| line.name.clone())

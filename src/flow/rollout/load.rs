@@ -1,6 +1,6 @@
 //! What the rollouts of all Applications occupy, for the limits of the fleet.
 //!
-//! A rollout counts only while it updates a cluster. One that is paused, halted or blocked keeps no other waiting.
+//! A rollout counts only while it updates a cluster. One that is paused, halted, blocked or slow keeps no other waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ impl Footprint {
         let runs = placement
             .rollout
             .under_way()
-            .filter(|rollout| rollout.phase == Phase::Progressing && !placement.rollout.paused);
+            .filter(|rollout| rollout.phase == Phase::Progressing && !rollout.is_slow && !placement.rollout.paused);
         let Some(rollout) = runs else { return Self::default() };
         let is_updated = |turn: &Turn| turn.state.is_in_flight() && !turn.passed;
         let rows = placement.rows.iter().filter(|row| row.turn.as_ref().is_some_and(is_updated));

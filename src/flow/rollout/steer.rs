@@ -146,13 +146,14 @@ impl<'a> Steering<'a> {
     /// Whether the newest revision reaches all clusters without a rollout.
     fn is_at_once(&self) -> bool {
         let facts = self.facts;
-        let has_nothing_to_protect = || self.rows().nth(1).is_none() || self.rows().all(waves::is_scaled_to_zero);
+        let has_gates = self.policy.metric.is_some() || self.policy.waves.iter().any(|wave| wave.approval);
+        let has_nothing_to_protect =
+            || self.rows().nth(1).is_none() || !has_gates && self.rows().all(waves::is_scaled_to_zero);
         // An agent hands an object over only if both Applications change within seconds in its cluster.
         let hands_over = || {
             let Difference { added, removed, .. } = Difference::of(facts.history, &self.stable, facts.newest.0);
             added.into_iter().any(facts.is_given_up) || removed.into_iter().any(facts.is_taken_over)
         };
-        let has_gates = self.policy.metric.is_some() || self.policy.waves.iter().any(|wave| wave.approval);
         let is_suspect =
             self.state.under_way().is_some() && self.progress.values().any(|turn| turn.state == TurnState::Failed);
         // A new default of the fleet must not send candidates everywhere that have failed or are untested.

@@ -46,7 +46,7 @@ pub fn sort(facts: &Facts<'_>, previous: &Arc<Placement>, candidate: &str, membe
         let is_unsuitable = cluster.cordoned || cluster.draining || is_scaled_to_zero(row) || *is_short;
         let slot = Slot::Beginning(row.cluster.clone());
         let is_busy = facts.load.is_full(&previous.application_uid, &slot, BEGINNING_MAX);
-        (!turn.granted, cluster.silent, !turn.was_broken, label, is_unsuitable, is_stable, is_busy, replicas(row))
+        (!turn.granted, cluster.silent, label, !turn.was_broken, is_unsuitable, is_stable, is_busy, replicas(row))
     });
 }
 

@@ -94,6 +94,10 @@ fn why_stuck<'a>(
 ) -> Option<String> {
     let leaves = |name: &str| placement.holds_in(cluster).any(|hold| hold.component == name);
     let stays = components.find(|name| !leaves(name))?;
-    let what = placement.unplaced.get(stays).map_or("its placement keeps it there", String::as_str);
+    let otherwise = match placement.rollout.under_way() {
+        Some(_) => "a rollout removes or renames it; finish the rollout, or run hanse rollout abort",
+        None => "its placement keeps it there",
+    };
+    let what = placement.unplaced.get(stays).map_or(otherwise, String::as_str);
     Some(format!("{stays}: {what}"))
 }

@@ -116,6 +116,8 @@ pub struct Rollout {
     pub breached: Option<Timestamp>,
     /// It is exempt from the limits of the fleet.
     pub is_emergency: bool,
+    /// Its wave has run for so long that other rollouts no longer wait for it.
+    pub is_slow: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]

@@ -41,15 +41,18 @@ impl<'a> Run<'a> {
         let is_emptied = |row: &Row| {
             difference.added.is_empty() && candidate.iter().all(|known| !row.components.contains_key(&known.name))
         };
-        // A cluster in which nothing changes would pass any revision. If components are only added, all may change.
+        // A cluster in which nothing changes would pass any revision. But a new component may come to any cluster.
         let changes = |row: &Row| row.components.keys().any(is_changed) && !is_emptied(row);
         let changes_any = previous.rows.iter().any(|row| changes(row) && facts.is_same(&row.revision, &rollout.from));
+        let stable = facts.history.revision(&rollout.from).map(|revision| &*revision.components).unwrap_or_default();
+        let adds_pods =
+            candidate.iter().any(|new| new.demand.is_some() && stable.iter().all(|old| old.name != new.name));
         let is_planned = rollout.plan.is_some() && progress.values().any(|turn| turn.granted);
         let member = |row: &'a Row| {
             let cluster = facts.fleet.get(&row.cluster).filter(|cluster| !cluster.deleting && !row.only_removes())?;
             let has_candidate = facts.is_same(&row.revision, &rollout.revision);
             let takes_part = || {
-                !changes_any && !is_planned && !is_emptied(row)
+                (adds_pods || !changes_any && !is_planned) && !is_emptied(row)
                     || changes(row)
                     || !facts.is_same(&row.revision, &rollout.from)
             };

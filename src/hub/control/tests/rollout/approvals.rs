@@ -103,3 +103,28 @@ fn figures_count_rollouts_by_phase_and_each_rollback_once() {
     story.set_image("p");
     assert_eq!(scrape(&mut story), "{AwaitingApproval: 1}, 0 rejected, 0 rollbacks");
 }
+
+#[test]
+fn no_component_comes_to_a_cluster_or_leaves_it_without_its_approval() {
+    let spec = |components: &[(&str, &str, &str)]| {
+        let waves = json!([{"clusters": ["a"]}, {"approval": true}]);
+        let mut policies = vec![json!({"type": "rollout", "properties": {"waves": waves}})];
+        let component = |&(name, image, cluster): &(&str, &str, &str)| {
+            let properties = json!({"mode": "Duplicated", "components": [name], "clusters": [cluster]});
+            policies.push(json!({"type": "placement", "properties": properties}));
+            json!({"name": name, "type": "worker", "properties": {"image": image}})
+        };
+        json!({"components": Vec::from_iter(components.iter().map(component)), "policies": policies})
+    };
+    for edit in [&[("web", "n", "a")][..], &[("web", "n", "a"), ("api", "o", "b"), ("new", "n", "b")]] {
+        let mut story = Story::new(2, json!({}));
+        story.edit(|known| {
+            *known = spec(&[("web", "o", "a"), ("api", "o", "b")]);
+            known["policies"][0]["properties"] = json!({"type": "AllAtOnce"});
+        });
+        story.after_steps(1);
+        story.edit(|known| *known = spec(edit));
+        assert_eq!(story.after_steps(3), "n o");
+        story.expect("Ready", "AwaitingApproval");
+    }
+}

@@ -151,3 +151,18 @@ fn the_doubling_goes_on_for_clusters_that_come_during_the_rollout() {
     story.after_steps(1);
     assert_eq!(story.reached("n"), 3);
 }
+
+#[test]
+fn a_soak_of_a_year_keeps_other_rollouts_waiting_for_an_hour() {
+    let mut story = Story::new(2, json!({"soak": "365d"}));
+    story.world.set_rollouts(json!({"maxRollouts": 1}));
+    story.world.apply("other", 2, divided());
+    story.set_image("n");
+    story
+        .world
+        .edit(&APPLICATION, "default", "other", |app| app["spec"]["components"][0]["properties"]["image"] = "p".into());
+    story.world.pass(3_500_000);
+    assert_eq!(story.reached("p"), 0);
+    story.world.pass(200_000);
+    assert_eq!(story.reached("p"), 2);
+}
