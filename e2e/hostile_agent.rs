@@ -307,8 +307,8 @@ async fn rule_10_a_compromised_agent_reports_for_no_other_cluster() {
     let target = Target::start().await;
     let (eu, _) = target.join("eu").await;
     let (us, _) = target.join("us").await;
-    let extended = Uid(format!("{}0", eu.cluster));
-    let shortened = Uid(eu.cluster.0[..35].to_owned());
+    let extended = Uid::from(format!("{}0", eu.cluster));
+    let shortened = Uid::from(&eu.cluster.as_str()[..35]);
     for victim in [us.cluster.clone(), extended, shortened] {
         let mut wire = Wire::open(&target, Some(&eu)).await.expect("a stream");
         wire.welcome("eu").await;
@@ -378,7 +378,7 @@ async fn an_identity_that_only_begins_like_another_is_nobody() {
     let target = Target::start().await;
     let (eu, _) = target.join("eu").await;
     let key = Key::generate().expect("a key");
-    for uid in [Uid(format!("{}1", eu.cluster)), Uid(eu.cluster.0[..20].to_owned()), Uid("eu".into())] {
+    for uid in [Uid::from(format!("{}1", eu.cluster)), Uid::from(&eu.cluster.as_str()[..20]), Uid::from("eu")] {
         let signed = target
             .hub
             .pki

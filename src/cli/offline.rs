@@ -161,7 +161,7 @@ fn cluster(path: &Path, name: String, document: Value) -> anyhow::Result<Cluster
     let mut cluster: Cluster = serde_json::from_value(document)
         .with_context(|| format!("cluster {name:?} in {} cannot be read", path.display()))?;
     if cluster.metadata.uid == Uid::default() {
-        cluster.metadata.uid = Uid(name);
+        cluster.metadata.uid = Uid::from(name);
     }
     Ok(cluster)
 }

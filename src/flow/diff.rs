@@ -138,8 +138,8 @@ pub fn manifest(
             return Action::Refuse(managed.unwrap_or(Refusal::NotOurs));
         }
         Some(owner) if owner != application => {
-            let name = seen.owner_name.as_ref().unwrap_or(&owner.0);
-            return Action::Refuse(Refusal::OtherApplication(name.clone()));
+            let name = seen.owner_name.as_deref().unwrap_or(owner.as_str());
+            return Action::Refuse(Refusal::OtherApplication(name.to_owned()));
         }
         Some(_) => {}
     }
@@ -212,7 +212,7 @@ pub fn prepared(mut manifest: Value, owner_label: &str, application: &Uid) -> Va
             if !labels.is_object() {
                 *labels = Value::Object(Map::new());
             }
-            labels[owner_label] = Value::String(application.0.clone());
+            labels[owner_label] = Value::String(application.to_string());
             if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
                 annotations.remove(ADOPT_ANNOTATION);
             }
@@ -225,7 +225,7 @@ pub fn prepared(mut manifest: Value, owner_label: &str, application: &Uid) -> Va
 /// now, instead of creating it again.
 pub fn of_this_very(mut manifest: Value, known: &Known) -> Value {
     if let Known::Present(seen) = known {
-        crate::model::pointer::set(&mut manifest, "/metadata/uid", seen.uid.0.clone().into());
+        crate::model::pointer::set(&mut manifest, "/metadata/uid", seen.uid.to_string().into());
     }
     manifest
 }

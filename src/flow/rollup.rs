@@ -638,7 +638,7 @@ fn stand_ins(placement: &Placement) -> Vec<Value> {
 /// The name of a cluster that has a row or a fence.
 pub fn name_of<'p>(placement: &'p Placement, cluster: &'p Uid) -> &'p str {
     let row = placement.rows.iter().find(|row| row.cluster == *cluster);
-    row.map(|row| &row.cluster_name).or(placement.failover.names.get(cluster)).unwrap_or(&cluster.0)
+    row.map(|row| &row.cluster_name).or(placement.failover.names.get(cluster)).map_or(cluster.as_str(), String::as_str)
 }
 
 /// `30 = 12 + 10 + 8`, or `80 wanted: 43 = 12 + 15 + 16, 37 wait`; several components are told apart by name, `api 2 = 2; web 9

@@ -165,7 +165,7 @@ fn event(note: &Note, message: &str, namespace: &str, name: &str, hash: &str, kn
 /// needs no randomness. Marked as version 8 (RFC 9562: custom).
 pub fn uid_of(hash: &str) -> Uid {
     let part = |from: usize, to: usize| hash.get(from..to).unwrap_or("0");
-    Uid(format!("{}-{}-8{}-8{}-{}", part(0, 8), part(8, 12), part(13, 16), part(17, 20), part(20, 32)))
+    Uid::from(format!("{}-{}-8{}-8{}-{}", part(0, 8), part(8, 12), part(13, 16), part(17, 20), part(20, 32)))
 }
 
 #[cfg(test)]

@@ -22,13 +22,13 @@ pub async fn hub_uid(store: &dyn Store) -> anyhow::Result<Uid> {
     loop {
         if let Some(entry) = store.get(&key).await? {
             let text = String::from_utf8(entry.value.to_vec()).context("the UID of the hub in the store is damaged")?;
-            return Ok(Uid(text));
+            return Ok(Uid::from(text));
         }
         let uid = uuid::Uuid::new_v4().to_string();
         let mut transaction = Transaction::put(key.clone(), uid.clone().into());
         transaction.compares.push(Compare::Absent(key.clone()));
         if let Outcome::Committed(_) = store.commit(transaction).await? {
-            return Ok(Uid(uid));
+            return Ok(Uid::from(uid));
         }
     }
 }

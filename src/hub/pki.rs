@@ -162,7 +162,7 @@ impl Pki {
         let spki = request_key(request)?;
         let key = SubjectPublicKeyInfo::from_der(&spki)
             .map_err(|error| Error::Request(format!("unsupported type of key ({error})")))?;
-        let mut parameters = client_or_server(&cluster.0, ExtendedKeyUsagePurpose::ClientAuth, now, lifetime)?;
+        let mut parameters = client_or_server(cluster.as_str(), ExtendedKeyUsagePurpose::ClientAuth, now, lifetime)?;
         parameters.subject_alt_names.push(SanType::URI(agent_uri(hub, cluster).as_str().try_into()?));
         let serial = parameters.serial_number.as_ref().map(SerialNumber::to_bytes).unwrap_or_default();
         let certificate = parameters.signed_by(&key, &self.agents.issuer)?;

@@ -338,7 +338,7 @@ mod tests {
     #[test]
     fn a_placement_comes_back_whole_or_not_at_all() {
         let row = |index: usize| Row {
-            cluster: Uid(format!("c{index:04}")),
+            cluster: Uid::from(format!("c{index:04}")),
             cluster_name: format!("c{index:04}"),
             generation: 1,
             revision: "web-v1".into(),
@@ -346,7 +346,7 @@ mod tests {
             ..Row::default()
         };
         let refusal = |component: &str, index: usize| Refusal {
-            cluster: Uid(format!("r{index:04}")),
+            cluster: Uid::from(format!("r{index:04}")),
             cluster_name: format!("r{index:04}"),
             component: component.into(),
             why: if index.is_multiple_of(3) {

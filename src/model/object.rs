@@ -1,26 +1,56 @@
 //! Names and references of objects, and the fields every stored object has.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use super::time::Timestamp;
 
-/// A UID as Kubernetes writes it (lowercase UUID). Ownership is by UID, never by name.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Uid(pub String);
+/// A UID as Kubernetes writes it (lowercase UUID). Ownership is by UID, never by name. Ordered like its text.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Deserialize)]
+#[serde(from = "String")]
+pub struct Uid {
+    /// The first bytes of the text, big-endian. UIDs are the keys of most maps, and this decides nearly every comparison without
+    /// a cache miss.
+    head: u64,
+    text: Arc<str>,
+}
 
-impl fmt::Display for Uid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+impl Uid {
+    pub fn as_str(&self) -> &str {
+        &self.text
     }
 }
 
 impl From<&str> for Uid {
     fn from(text: &str) -> Self {
-        Self(text.to_owned())
+        let head = std::array::from_fn(|index| text.as_bytes().get(index).copied().unwrap_or(0));
+        Self { head: u64::from_be_bytes(head), text: text.into() }
+    }
+}
+
+impl From<String> for Uid {
+    fn from(text: String) -> Self {
+        text.as_str().into()
+    }
+}
+
+impl Serialize for Uid {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
+    }
+}
+
+impl fmt::Display for Uid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl fmt::Debug for Uid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Uid").field(&self.text).finish()
     }
 }
 
@@ -241,5 +271,21 @@ impl fmt::Display for FieldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.path, self.kind.title())?;
         if self.detail.is_empty() { Ok(()) } else { write!(f, ": {}", self.detail) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uids_are_ordered_like_their_text() {
+        let texts = ["", "\0", "a", "a\0", "ab", "b", "ba", "abcdefgh", "abcdefgh1", "abcdefgh2", "abcdefgä"];
+        for one in texts {
+            for other in texts {
+                assert_eq!(Uid::from(one).cmp(&other.into()), one.cmp(other), "{one:?} {other:?}");
+            }
+        }
+        assert_eq!(Uid::default(), "".into());
     }
 }

@@ -14,7 +14,7 @@ use crate::model::Uid;
 
 /// An empty store with an incarnation of its own. Lives as long as the last handle.
 pub fn open() -> Arc<dyn Store> {
-    open_with(Options::default(), Uid(uuid::Uuid::new_v4().to_string()))
+    open_with(Options::default(), Uid::from(uuid::Uuid::new_v4().to_string()))
 }
 
 pub fn open_with(options: Options, incarnation: Uid) -> Arc<dyn Store> {

@@ -157,7 +157,7 @@ impl From<&ToDesk> for proto::ToDesk {
             ToDesk::Begin { sessions } => Message::Begin(proto::DeskBegin { sessions: sessions.clone() }),
             ToDesk::Claim { session, cluster, instance, epoch } => Message::Claim(proto::DeskClaim {
                 session: *session,
-                cluster: cluster.0.clone(),
+                cluster: cluster.to_string(),
                 instance: instance.clone(),
                 epoch: *epoch,
             }),
@@ -166,12 +166,12 @@ impl From<&ToDesk> for proto::ToDesk {
             }
             ToDesk::Left { session } => Message::Left(proto::DeskLeft { session: *session }),
             ToDesk::WentBack { cluster, revision } => {
-                Message::WentBack(proto::DeskWentBack { cluster: cluster.0.clone(), revision: *revision })
+                Message::WentBack(proto::DeskWentBack { cluster: cluster.to_string(), revision: *revision })
             }
             ToDesk::Note(note) => Message::Note(note.into()),
             ToDesk::Heard(heard) => {
                 let heartbeat = |Heard { cluster, api_fault, stopping }: &Heard| proto::DeskHeartbeat {
-                    cluster: cluster.0.clone(),
+                    cluster: cluster.to_string(),
                     api_fault: api_fault.clone(),
                     stopping: *stopping,
                 };
@@ -261,7 +261,7 @@ impl From<&Note> for proto::DeskNote {
             version: gvk.version.clone(),
             kind: gvk.kind.clone(),
             name: Some(name.into()),
-            uid: uid.0.clone(),
+            uid: uid.to_string(),
             warning: note.warning,
             reason: note.reason.clone().into_owned(),
             text: note.message.clone(),
@@ -308,7 +308,7 @@ impl From<&FromDesk> for proto::FromDesk {
             FromDesk::Settled { number } => Message::Settled(proto::DeskSettled { number: *number }),
             FromDesk::Beats(beats) => {
                 let beat = |(cluster, at): &(Uid, Timestamp)| proto::DeskBeat {
-                    cluster: cluster.0.clone(),
+                    cluster: cluster.to_string(),
                     at_ms: at.millis(),
                 };
                 Message::Beats(proto::DeskBeats { beats: beats.iter().map(beat).collect() })

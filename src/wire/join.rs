@@ -105,9 +105,9 @@ impl From<&Identity> for proto::Identity {
     fn from(identity: &Identity) -> Self {
         Self {
             certificate: identity.certificate.clone(),
-            hub: identity.hub.0.clone(),
-            incarnation: identity.incarnation.0.clone(),
-            cluster: identity.cluster.0.clone(),
+            hub: identity.hub.to_string(),
+            incarnation: identity.incarnation.to_string(),
+            cluster: identity.cluster.to_string(),
             cluster_name: identity.cluster_name.clone(),
             serving_authorities: identity.serving_authorities.clone(),
             not_before_ms: identity.not_before.millis(),

@@ -73,7 +73,7 @@ pub fn optional_uid(field: &'static str, uid: String) -> Result<Option<Uid>, Inv
     if !uid.bytes().all(plain) {
         return Err(Invalid::Malformed { field, expected: "a uid" });
     }
-    Ok((!uid.is_empty()).then_some(Uid(uid)))
+    Ok((!uid.is_empty()).then_some(Uid::from(uid)))
 }
 
 pub fn digest(field: &'static str, bytes: &Bytes) -> Result<Digest, Invalid> {

@@ -73,7 +73,7 @@ pub fn judgements(request: &proto::JudgeRequest, reply: proto::JudgeReply) -> Re
             }
             Some(proto::judgement::Verdict::Score(score)) => Judgement::Score(score.round() as i64),
         };
-        if judgements.insert(Uid(uid), judgement).is_some() {
+        if judgements.insert(Uid::from(uid), judgement).is_some() {
             return Err(format!("the answer contains {name} twice"));
         }
     }

@@ -11,7 +11,7 @@ impl From<&Preflight> for proto::Preflight {
     fn from(preflight: &Preflight) -> Self {
         Self {
             id: preflight.id,
-            application: preflight.application.0.clone(),
+            application: preflight.application.to_string(),
             namespace: preflight.namespace.clone(),
             prepares: preflight.prepares,
             objects: json(&preflight.objects),

@@ -32,7 +32,7 @@ fn name() -> impl Strategy<Value = String> {
 }
 
 fn uid() -> impl Strategy<Value = Uid> {
-    "[0-9a-f]{8}-[0-9a-f]{4}".prop_map(Uid)
+    "[0-9a-f]{8}-[0-9a-f]{4}".prop_map(Uid::from)
 }
 
 fn digest() -> impl Strategy<Value = Digest> {

@@ -35,7 +35,7 @@ impl From<&ToAgent> for proto::ToAgent {
                 bytes: bytes.clone(),
             }),
             ToAgent::Release { application, generation } => {
-                Message::Release(proto::Release { application: application.0.clone(), generation: *generation })
+                Message::Release(proto::Release { application: application.to_string(), generation: *generation })
             }
             ToAgent::Resume(token) => Message::Resume(token.into()),
             ToAgent::Preflight(preflight) => Message::Preflight(preflight.as_ref().into()),
@@ -94,9 +94,9 @@ impl From<&Welcome> for proto::Welcome {
         Self {
             protocol: welcome.protocol,
             features: welcome.features.clone(),
-            hub: welcome.hub.0.clone(),
-            incarnation: welcome.incarnation.0.clone(),
-            cluster: welcome.cluster.0.clone(),
+            hub: welcome.hub.to_string(),
+            incarnation: welcome.incarnation.to_string(),
+            cluster: welcome.cluster.to_string(),
             cluster_name: welcome.cluster_name.clone(),
             hub_time_ms: welcome.hub_time.millis(),
             beat_interval_ms: welcome.beat_interval_ms,
@@ -127,8 +127,8 @@ impl From<&Work> for proto::Work {
     fn from(work: &Work) -> Self {
         Self {
             application: Some((&work.application).into()),
-            application_uid: work.application_uid.0.clone(),
-            cluster: work.cluster.0.clone(),
+            application_uid: work.application_uid.to_string(),
+            cluster: work.cluster.to_string(),
             generation: work.generation,
             revision: work.revision.clone(),
             application_blob: digest_bytes(&work.application_blob),
@@ -210,7 +210,7 @@ impl From<&Removal> for proto::Removal {
         };
         Self {
             object: Some((&removal.object).into()),
-            uid: removal.uid.as_ref().map(|uid| uid.0.clone()).unwrap_or_default(),
+            uid: removal.uid.as_ref().map(|uid| uid.to_string()).unwrap_or_default(),
             revision: removal.revision.clone(),
             reason: reason.into(),
             author: removal.author.clone(),

@@ -66,7 +66,7 @@ impl From<&Hello> for proto::Hello {
             features: hello.features.clone(),
             session_epoch: hello.session_epoch,
             instance: hello.instance.clone(),
-            incarnation: hello.incarnation.as_ref().map(|uid| uid.0.clone()).unwrap_or_default(),
+            incarnation: hello.incarnation.as_ref().map(|uid| uid.to_string()).unwrap_or_default(),
             resume: hello.resume.as_ref().map(Into::into),
             ledger: hello.ledger.iter().map(Into::into).collect(),
             facts: Some((&hello.facts).into()),
@@ -97,7 +97,7 @@ impl TryFrom<proto::Hello> for Hello {
 impl From<&LedgerLine> for proto::LedgerLine {
     fn from(line: &LedgerLine) -> Self {
         Self {
-            application: line.application.0.clone(),
+            application: line.application.to_string(),
             generation: line.generation,
             digest: digest_bytes(&line.digest),
         }
@@ -219,8 +219,8 @@ impl From<&Report> for proto::Report {
             |refused: &Refused| proto::Refused { reason: refused.reason.clone(), message: refused.message.clone() };
         let notice = |notice: &Notice| proto::Notice { reason: notice.reason.clone(), message: notice.message.clone() };
         Self {
-            application: report.application.0.clone(),
-            cluster: report.cluster.0.clone(),
+            application: report.application.to_string(),
+            cluster: report.cluster.to_string(),
             generation: report.generation,
             revision: report.revision.clone(),
             applied: report.applied,
@@ -352,7 +352,7 @@ impl From<&ObjectReport> for proto::ObjectReport {
         };
         Self {
             object: Some((&object.object).into()),
-            uid: object.uid.as_ref().map(|uid| uid.0.clone()).unwrap_or_default(),
+            uid: object.uid.as_ref().map(|uid| uid.to_string()).unwrap_or_default(),
             state: state.into(),
             health: health.into(),
             reason: object.reason.clone(),

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     fn uids(count: usize) -> Vec<Uid> {
-        (0..count).map(|index| Uid(format!("app-{index:03}"))).collect()
+        (0..count).map(|index| Uid::from(format!("app-{index:03}"))).collect()
     }
 
     #[test]

@@ -547,7 +547,7 @@ impl Core {
         };
         let made = holding.made.get(object).and_then(|made| made.result);
         let is_as_written = made.is_some() && made == holding.manifest_of(object).map(|manifest| manifest.result);
-        let is_ours = text(live, "labels", OWNER_LABEL) == Some(application.0.as_str());
+        let is_ours = text(live, "labels", OWNER_LABEL) == Some(application.as_str());
         let learnt = is_ours && holding.runs.see(object, live, run_of(live), is_as_written);
         if learnt {
             self.unsaved(now, application);

@@ -559,7 +559,7 @@ impl Core {
             return;
         }
         if self.session.member.is_none() && !facts.system_uid.is_empty() {
-            self.session.member = Some(Uid(facts.system_uid.clone()));
+            self.session.member = Some(Uid::from(facts.system_uid.clone()));
             self.write(vec![Write::Session(self.session.clone())], Wrote::Session, effects);
         }
         self.facts = Some(facts);
@@ -606,6 +606,6 @@ impl Core {
     /// the cluster that the ledger is for. A copied directory must not act elsewhere.
     fn may_act(&self) -> bool {
         let here = self.facts.as_ref().map(|facts| facts.system_uid.as_str());
-        !self.session.stood_down && here.is_some() && here == self.session.member.as_ref().map(|uid| uid.0.as_str())
+        !self.session.stood_down && here.is_some() && here == self.session.member.as_ref().map(|uid| uid.as_str())
     }
 }

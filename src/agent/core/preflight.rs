@@ -123,7 +123,7 @@ impl Checking {
             return;
         };
         let is_usable = match live["metadata"]["labels"][OWNER_LABEL].as_str() {
-            Some(owner) => owner == self.preflight.application.0,
+            Some(owner) => owner == self.preflight.application.as_str(),
             None => diff::adopts(&self.preflight.objects[index]) && adopt::manager(live).is_none(),
         };
         if !is_usable {

@@ -51,10 +51,10 @@ impl DirectoryLedger {
 
     fn entry_path(&self, application: &Uid) -> Result<PathBuf, Error> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
-        if application.0.is_empty() || !application.0.chars().all(is_plain) {
-            return Err(Error::Other(format!("{:?} is not a uid", application.0)));
+        if application.as_str().is_empty() || !application.as_str().chars().all(is_plain) {
+            return Err(Error::Other(format!("{:?} is not a uid", application.as_str())));
         }
-        Ok(self.root.join("entries").join(&application.0))
+        Ok(self.root.join("entries").join(application.as_str()))
     }
 
     fn blob_path(&self, digest: &Digest) -> PathBuf {
@@ -122,7 +122,7 @@ impl Ledger for DirectoryLedger {
             Err(_) => {}
         }
         for (name, path) in files(&self.root.join("entries"))? {
-            let application = Uid(name);
+            let application = Uid::from(name);
             match self.entry(&path, &application) {
                 Ok((entry, blobs)) => {
                     self.listing.put(&application, entry.work.blobs().collect());

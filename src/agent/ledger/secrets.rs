@@ -98,7 +98,7 @@ impl Ledger for SecretsLedger {
         let (blobs, pieces) = joined(self.secrets.list("blob").map_err(failed)?);
         self.pieces = pieces;
         for (name, bytes) in self.secrets.list("entry").map_err(failed)? {
-            let application = Uid(name.strip_prefix("entry-").unwrap_or(&name).to_owned());
+            let application = Uid::from(name.strip_prefix("entry-").unwrap_or(&name));
             match whole(&application, &bytes, &blobs) {
                 Ok((entry, listed)) => {
                     let manifests =

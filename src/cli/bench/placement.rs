@@ -218,7 +218,7 @@ fn name(number: usize) -> String {
 }
 
 pub(super) fn uid(number: usize) -> Uid {
-    Uid(format!("{number:08x}-0000-4000-8000-000000000000"))
+    Uid::from(format!("{number:08x}-0000-4000-8000-000000000000"))
 }
 
 /// With so many thousandths of a core in each cluster, in eight regions.
@@ -280,7 +280,7 @@ pub(super) fn application_of(number: usize, kind: usize, properties: Value, coun
     };
     let previous = Placement {
         application: ObjectName::new("default", &format!("app-{number}")),
-        application_uid: Uid(format!("app-{number}")),
+        application_uid: Uid::from(format!("app-{number}")),
         decision: 0,
         rows: Vec::new(),
         ..Placement::default()

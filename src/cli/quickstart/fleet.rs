@@ -83,7 +83,7 @@ impl Member {
         let joined = self.keep.load()?.and_then(|kept| kept.identity);
         if let Some(joined) = &joined {
             let known = hub.get(&kinds::CLUSTER, "", &joined.cluster_name).await?;
-            if known.is_some_and(|known| known["metadata"]["uid"] == joined.cluster.0.as_str()) {
+            if known.is_some_and(|known| known["metadata"]["uid"] == joined.cluster.as_str()) {
                 return self.start(urls);
             }
         }

@@ -250,7 +250,7 @@ struct Neighbour;
 impl Others for Neighbour {
     fn ended(&self, cluster: &Uid, object: &ObjectRef, content: Digest) -> Option<Run> {
         let run = run("pay:1", RunState::Succeeded, "");
-        (cluster.0 == "eu" && *object == run.object && content == run.content).then_some(run)
+        (cluster.as_str() == "eu" && *object == run.object && content == run.content).then_some(run)
     }
 }
 
@@ -266,7 +266,7 @@ fn nothing() -> Next<'static> {
         shares: &SHARES,
         holds: &[],
         removals: &REMOVALS,
-        system_uid: &|cluster| format!("system-{}", cluster.0.split('-').next().unwrap_or_default()),
+        system_uid: &|cluster| format!("system-{}", cluster.as_str().split('-').next().unwrap_or_default()),
         others: &Alone,
     }
 }

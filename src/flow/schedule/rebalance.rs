@@ -71,7 +71,7 @@ impl Terms {
 /// the same time.
 pub fn next(application: &Uid, period_seconds: u32, now: Timestamp) -> Timestamp {
     let period = i64::from(period_seconds.max(1)) * 1000;
-    let digest = crate::model::Digest::of(application.0.as_bytes()).to_string();
+    let digest = crate::model::Digest::of(application.as_str().as_bytes()).to_string();
     let offset = digest.bytes().fold(0i64, |sum, byte| (sum * 31 + i64::from(byte)) % period);
     let since = (now.millis() - offset).rem_euclid(period);
     Timestamp::from_millis(now.millis() - since + period)

@@ -131,7 +131,7 @@ impl Story {
             revision: (name, &self.revisions[name]),
             revisions: &|name| self.revisions.get(name),
             reports: &self.reports,
-            names: &|cluster| cluster.0.trim_end_matches("-uid").into(),
+            names: &|cluster| cluster.as_str().trim_end_matches("-uid").into(),
             system_uid: &|_| String::new(),
             others: &NoOthers,
             dropped: &self.dropped,
@@ -155,7 +155,9 @@ impl Story {
 
     /// Names of what the work of a cluster lists.
     fn listed(&self, cluster: &str) -> Vec<String> {
-        let Some(row) = self.placement.rows.iter().find(|row| row.cluster.0 == cluster) else { return Vec::new() };
+        let Some(row) = self.placement.rows.iter().find(|row| row.cluster.as_str() == cluster) else {
+            return Vec::new();
+        };
         let bytes = |digest: &Digest| {
             let names = self.revisions.values().flat_map(objects_of);
             names.map(|name| blob_of(&name)).find(|(blob, _)| blob == digest).map(|(_, bytes)| bytes)
@@ -179,7 +181,7 @@ impl Story {
         let generation = self.row().map_or(0, |row| row.generation);
         let object = |name: &&str| ObjectReport {
             object: config_map(name),
-            uid: Some(Uid(format!("{name}-uid"))),
+            uid: Some(Uid::from(format!("{name}-uid"))),
             state: ObjectState::Applied,
             health: Health::Healthy,
             reason: String::new(),

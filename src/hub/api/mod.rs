@@ -122,7 +122,7 @@ impl Api {
 
     fn overlay(&self, kind: &Kind, object: &mut Value) {
         if let Some(overlay) = self.overlays.get(&kind.gvk) {
-            let uid = Uid(object["metadata"]["uid"].as_str().unwrap_or_default().to_owned());
+            let uid = Uid::from(object["metadata"]["uid"].as_str().unwrap_or_default());
             overlay.apply(&uid, object);
         }
     }

@@ -78,13 +78,13 @@ fn decisions(placement: &Placement, modified: Revision) -> Vec<Derived> {
     }
     let key = &placement.application_uid;
     let name = &placement.application.name;
-    let placement_key = if name.len() > LABEL_BYTES_MAX { &key.0 } else { name };
+    let placement_key = if name.len() > LABEL_BYTES_MAX { key.as_str() } else { name };
     let slice = |(index, rows): (usize, &[&Row])| {
         let object = json!({
             "apiVersion": kinds::PLACEMENT_DECISION.gvk.api_version(), "kind": kinds::PLACEMENT_DECISION.gvk.kind,
             "metadata": {
                 "name": format!("{name}{SLICE}{index}"), "namespace": placement.application.namespace,
-                "uid": uid(key, &Uid(format!("decision {index}"))), "generation": placement.decision,
+                "uid": uid(key, &Uid::from(format!("decision {index}"))), "generation": placement.decision,
                 "labels": {
                     DECISION_KEY_LABEL: key, DECISION_INDEX_LABEL: index.to_string(),
                     PLACEMENT_KEY_LABEL: placement_key,
@@ -139,7 +139,7 @@ mod tests {
 
     fn placement(clusters: usize) -> Placement {
         let row = |number: usize| Row {
-            cluster: Uid(number.to_string()),
+            cluster: Uid::from(number.to_string()),
             cluster_name: format!("c{:03}", clusters - number),
             generation: 1,
             revision: "web-v1".into(),

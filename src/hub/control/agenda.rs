@@ -107,8 +107,8 @@ mod tests {
         agenda.mark(&web, 10, false);
         agenda.mark(&web, 50, false);
         let ripe = |agenda: &mut Agenda, now_ms| -> Vec<(String, bool)> {
-            agenda.ripen(now_ms, |uid, at_ms| (Reverse(if uid.0 == "db" { 7 } else { 0 }), at_ms));
-            agenda.ripe().map(|(uid, due)| (uid.0.clone(), due.decide)).collect()
+            agenda.ripen(now_ms, |uid, at_ms| (Reverse(if uid.as_str() == "db" { 7 } else { 0 }), at_ms));
+            agenda.ripe().map(|(uid, due)| (uid.to_string(), due.decide)).collect()
         };
         assert_eq!(ripe(&mut agenda, 9), []);
         assert_eq!((agenda.next_ms(|_| true), agenda.next_ms(|uid| *uid != web)), (Some(10), Some(20)));

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     fn losing(range: std::ops::Range<usize>) -> Losses {
-        range.map(|n| (Uid(format!("app-{n:03}")), ["web".to_owned()].into())).collect()
+        range.map(|n| (Uid::from(format!("app-{n:03}")), ["web".to_owned()].into())).collect()
     }
 
     fn held(brake: &Brake) -> usize {

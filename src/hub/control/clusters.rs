@@ -259,7 +259,7 @@ impl Controller {
     pub(super) fn is_dropped(&self, uid: &Uid) -> bool {
         let Some(stored) = self.index.clusters.get(uid) else { return true };
         let metadata = &stored.view.metadata;
-        let forgotten = metadata.annotations.get(FORGET_ANNOTATION).is_some_and(|of| *of == uid.0);
+        let forgotten = metadata.annotations.get(FORGET_ANNOTATION).is_some_and(|of| *of == uid.as_str());
         metadata.deletion_timestamp.is_some()
             && (forgotten || stored.view.spec.deletion_policy == DeletionPolicy::Orphan)
     }

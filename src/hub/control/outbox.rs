@@ -265,7 +265,7 @@ impl Controller {
                     .push(Effect::Fault(format!("{key} is dropped, the store does not take it: {why}")));
             }
         };
-        let name = self.fleet.get(&cluster).map_or(cluster.0.as_str(), |known| known.name.as_str()).to_owned();
+        let name = self.fleet.get(&cluster).map_or(cluster.as_str(), |known| known.name.as_str()).to_owned();
         let message = format!("the report of cluster {name} is dropped, the store does not take it: {why}");
         self.effects.push(Effect::Fault(format!("application {application}: {message}")));
         if let Some(stored) = self.index.applications.get(&application).cloned() {
@@ -331,7 +331,7 @@ mod tests {
         outbox.add_report(at(10), &"eu".into(), &"other".into(), Report::default());
         outbox.forget_cluster(&"eu".into());
         outbox.done(at(10), Fate::Missed);
-        assert_eq!(outbox.reports.keys().map(|(cluster, _)| cluster.0.as_str()).collect::<Vec<_>>(), ["us"]);
+        assert_eq!(outbox.reports.keys().map(|(cluster, _)| cluster.as_str()).collect::<Vec<_>>(), ["us"]);
         assert_eq!(outbox.settled(), 1, "the second, of us, waits");
     }
 

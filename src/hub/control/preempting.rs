@@ -494,7 +494,7 @@ impl Controller {
         let mut told: BTreeMap<String, String> = before.map(|(name, words)| (name.clone(), words.clone())).collect();
         let mut words: BTreeMap<&String, Vec<String>> = BTreeMap::new();
         for (cluster, components) in evictions {
-            let cluster = self.fleet.get(cluster).map_or(cluster.0.as_str(), |known| known.name.as_str());
+            let cluster = self.fleet.get(cluster).map_or(cluster.as_str(), |known| known.name.as_str());
             for (component, eviction) in components {
                 words.entry(component).or_default().push(format!("room in {cluster} for {}", eviction.by));
             }

@@ -400,7 +400,7 @@ mod tests {
             let mut expected: BTreeMap<(u8, u8), Reserved> = BTreeMap::new();
             for (cluster, application, reserved) in changes {
                 let reserved: Reserved = reserved.into_iter().map(|(milli, count)| (cpu(milli), count)).collect();
-                reservations.set(&Uid(cluster.to_string()), &Uid(application.to_string()), reserved.clone());
+                reservations.set(&Uid::from(cluster.to_string()), &Uid::from(application.to_string()), reserved.clone());
                 expected.insert((cluster, application), reserved);
             }
             for cluster in 0..3 {
@@ -408,7 +408,7 @@ mod tests {
                 for ((_, _), reserved) in expected.iter().filter(|((of, _), _)| *of == cluster) {
                     reserved.iter().for_each(|(demand, count)| *sums.entry(demand.clone()).or_default() += u64::from(*count));
                 }
-                let held = reservations.clusters.get(&Uid(cluster.to_string()));
+                let held = reservations.clusters.get(&Uid::from(cluster.to_string()));
                 prop_assert_eq!(held.map(|held| held.sums.clone()).unwrap_or_default(), sums);
             }
         }

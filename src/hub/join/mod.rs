@@ -137,7 +137,7 @@ impl Joining {
                     return Ok(JoinAnswer::Pending { cluster: name, message, retry_after_ms: PENDING_RETRY_MS });
                 }
                 Step::Create { name, accepted } => {
-                    let uid = Uid(uuid::Uuid::new_v4().to_string());
+                    let uid = Uid::from(uuid::Uuid::new_v4().to_string());
                     let cluster = objects::cluster(&name, &uid, accepted, call, &key, proved, now);
                     let mut used = decode(token_entry)?;
                     objects::use_token(&mut used, &name, Some(&uid), &key, now);
@@ -199,7 +199,7 @@ impl Joining {
                 message: message.into(),
             });
         };
-        called.cluster.clone_from(&peer.cluster.0);
+        called.cluster = peer.cluster.to_string();
         proof::check_renewal(call)?;
         let key = proof::key_of_request(&call.csr)?;
         called.key_fingerprint.clone_from(&key);

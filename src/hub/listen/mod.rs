@@ -253,9 +253,9 @@ fn person(certificate: &X509Certificate<'_>, expired: Option<Timestamp>) -> Opti
 fn agent(certificate: &X509Certificate<'_>, hub: &Uid, expired: Option<Timestamp>) -> Option<AgentPeer> {
     let names = certificate.subject_alternative_name().ok()??;
     let [GeneralName::URI(uri)] = names.value.general_names[..] else { return None };
-    let cluster = uri.strip_prefix("hanse://")?.strip_prefix(hub.0.as_str())?.strip_prefix("/cluster/")?;
+    let cluster = uri.strip_prefix("hanse://")?.strip_prefix(hub.as_str())?.strip_prefix("/cluster/")?;
     (!cluster.is_empty() && !cluster.contains('/')).then(|| AgentPeer {
-        cluster: Uid(cluster.to_owned()),
+        cluster: Uid::from(cluster),
         key_fingerprint: Digest::of(certificate.public_key().raw).to_string(),
         serial: certificate.raw_serial().iter().map(|byte| format!("{byte:02x}")).collect(),
         expired,

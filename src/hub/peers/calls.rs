@@ -104,7 +104,7 @@ pub fn decode_key(key: String) -> Result<Key, Invalid> {
 
 pub fn encode_snapshot_id(snapshot: &SnapshotId) -> proto::SnapshotId {
     proto::SnapshotId {
-        incarnation: snapshot.incarnation.0.clone(),
+        incarnation: snapshot.incarnation.to_string(),
         index: snapshot.index,
         term: snapshot.term,
         revision: snapshot.revision,
@@ -127,7 +127,7 @@ pub fn decode_uid(field: &'static str, uid: String) -> Result<Uid, Invalid> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     match uid.is_empty() || !uid.bytes().all(plain) {
         true => Err(Invalid::Malformed { field, expected: "a uid" }),
-        false => Ok(Uid(uid)),
+        false => Ok(Uid::from(uid)),
     }
 }
 

@@ -322,8 +322,8 @@ impl Joining {
         let address = |member: Member| proto::Address { replica: member.id, peer_address: member.peer_address };
         Ok(proto::JoinReply {
             replica: id,
-            hub: self.hub.0.clone(),
-            incarnation: store.incarnation().0.clone(),
+            hub: self.hub.to_string(),
+            incarnation: store.incarnation().to_string(),
             members: members.into_iter().map(address).collect(),
             secrets: secrets.into_iter().map(secret).collect(),
         })

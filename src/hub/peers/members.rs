@@ -261,7 +261,7 @@ pub struct Waits {
 fn next(replicas: &[Entry], status: &Status) -> Option<Step> {
     let read = |entry: &Entry| {
         let object = object::decode(&entry.value).ok()?;
-        let uid = Uid(object["metadata"]["uid"].as_str().unwrap_or_default().to_owned());
+        let uid = Uid::from(object["metadata"]["uid"].as_str().unwrap_or_default());
         Some((id_of(&object)?, object["metadata"]["deletionTimestamp"].is_string(), uid, entry.clone()))
     };
     let objects: Vec<(ReplicaId, bool, Uid, Entry)> = replicas.iter().filter_map(read).collect();

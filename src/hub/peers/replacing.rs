@@ -91,8 +91,8 @@ fn reply(store: &dyn Store, hub: &Uid, id: ReplicaId, members: Vec<Member>) -> p
     let address = |member: Member| proto::Address { replica: member.id, peer_address: member.peer_address };
     proto::JoinReply {
         replica: id,
-        hub: hub.0.clone(),
-        incarnation: store.incarnation().0.clone(),
+        hub: hub.to_string(),
+        incarnation: store.incarnation().to_string(),
         members: members.into_iter().map(address).collect(),
         // It has them.
         secrets: Vec::new(),
@@ -140,13 +140,13 @@ async fn ask_one(tls: &Arc<Tls>, id: ReplicaId, address: &str) -> Result<proto::
 fn belonging(known: &Belonging, reply: proto::JoinReply) -> anyhow::Result<Belonging> {
     let members: BTreeMap<ReplicaId, String> =
         reply.members.into_iter().map(|member| (member.replica, member.peer_address)).collect();
-    if reply.replica <= known.replica || !members.contains_key(&reply.replica) || reply.hub != known.hub.0 {
+    if reply.replica <= known.replica || !members.contains_key(&reply.replica) || reply.hub != known.hub.as_str() {
         bail!("the answer of the other replicas is invalid");
     }
     Ok(Belonging {
         replica: reply.replica,
         hub: known.hub.clone(),
-        incarnation: Uid(reply.incarnation),
+        incarnation: Uid::from(reply.incarnation),
         opened: false,
         members,
     })

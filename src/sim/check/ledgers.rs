@@ -44,7 +44,7 @@ impl Checker {
                 Write::Forget(application) => {
                     self.ledgers.remove(&(name.clone(), application.clone()));
                     let mut left = site.member.objects().filter(|object| !holds_data(&object.gvk));
-                    if let Some(left) = left.find(|object| site.member.owner(object) == Some(&application.0)) {
+                    if let Some(left) = left.find(|object| site.member.owner(object) == Some(application.as_str())) {
                         self.violate(now_ms, 8, format!("{name}: {application} was forgotten while {left} is there"));
                     }
                 }

@@ -238,7 +238,7 @@ fn located(work: &Work, object: &ObjectRef) -> ObjectRef {
 
 fn is_owned(sites: &[Site], work: &Work, object: &ObjectRef) -> bool {
     let site = sites.iter().find(|site| site.cluster == work.cluster);
-    site.is_some_and(|site| site.member.owner(&located(work, object)) == Some(&work.application_uid.0))
+    site.is_some_and(|site| site.member.owner(&located(work, object)) == Some(work.application_uid.as_str()))
 }
 
 fn read(entry: &Option<crate::store::Entry>) -> Option<Value> {

@@ -50,7 +50,7 @@ impl World {
                         continue;
                     }
                     let foreign = site.member.uid(&object).is_some() && site.member.owner(&object).is_none();
-                    if site.member.owner(&object) != Some(&application.0) && !foreign {
+                    if site.member.owner(&object) != Some(application.as_str()) && !foreign {
                         found.push((11, format!("{}: {object} is decided and not there", site.name)));
                     }
                 }
@@ -102,7 +102,7 @@ impl World {
         let mut untold = Vec::new();
         for site in self.sites() {
             let Some(cluster) = self.object(&kinds::CLUSTER, "", &site.name) else { continue };
-            if cluster["metadata"]["uid"] != site.cluster.0 || self.check.has_departed(&site.cluster) {
+            if cluster["metadata"]["uid"] != site.cluster.as_str() || self.check.has_departed(&site.cluster) {
                 continue;
             }
             if is_silent(&cluster) {

@@ -145,7 +145,7 @@ impl Member {
             member.make_namespace(now, name, "kubernetes");
         }
         let system = namespace_ref("kube-system");
-        let uid = member.objects.uid(&system).map(|uid| uid.0.clone()).unwrap_or_default();
+        let uid = member.objects.uid(&system).map(|uid| uid.to_string()).unwrap_or_default();
         member.config.facts.system_uid = uid;
         for node in member.config.nodes.clone() {
             member.put_node(now, node);
@@ -470,7 +470,7 @@ impl Member {
             });
         }
         let wanted = given.pointer("/metadata/uid").and_then(Value::as_str);
-        if wanted.is_some_and(|wanted| self.objects.uid(object).is_none_or(|uid| uid.0 != wanted)) {
+        if wanted.is_some_and(|wanted| self.objects.uid(object).is_none_or(|uid| uid.as_str() != wanted)) {
             let message = format!("uid mismatch: there is no {object} with uid {}", wanted.unwrap_or_default());
             return Err(Rejection { reason: "Conflict".into(), message });
         }

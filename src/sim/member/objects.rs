@@ -70,7 +70,7 @@ impl Objects {
     pub fn next_uid(&mut self) -> Uid {
         self.uids += 1;
         let hex = Digest::of(format!("{}/{}", self.seed, self.uids).as_bytes()).to_string();
-        Uid(format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..32]))
+        Uid::from(format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..32]))
     }
 
     /// What the object becomes when `manager` applies `intent`, before defaults; nothing is stored yet. `inherits`: what
@@ -114,7 +114,7 @@ impl Objects {
         if !object.name.namespace.is_empty() {
             metadata["namespace"] = object.name.namespace.clone().into();
         }
-        metadata["uid"] = uid.0.clone().into();
+        metadata["uid"] = uid.to_string().into();
         metadata["creationTimestamp"] =
             kept.get("creationTimestamp").cloned().unwrap_or_else(|| now.wall.to_string().into());
         for field in ["resourceVersion", "generation", "deletionTimestamp"] {

@@ -145,7 +145,7 @@ impl World {
     }
 
     pub(super) fn new_uid(&mut self, kind: &str) -> Uid {
-        Uid(format!("{kind}-{:016x}", self.chance.bits()))
+        Uid::from(format!("{kind}-{:016x}", self.chance.bits()))
     }
 
     /// As the API makes of it what is stored.
@@ -165,8 +165,8 @@ impl World {
         metadata["namespace"] = namespace.into();
         metadata["uid"] = match (kept("uid"), uid) {
             (Some(kept), _) => kept,
-            (None, Some(uid)) => uid.0.into(),
-            (None, None) => self.new_uid("uid").0.into(),
+            (None, Some(uid)) => uid.as_str().into(),
+            (None, None) => self.new_uid("uid").as_str().into(),
         };
         metadata["creationTimestamp"] = kept("creationTimestamp").unwrap_or_else(|| self.now().wall.to_string().into());
         for field in ["deletionTimestamp", "finalizers"] {

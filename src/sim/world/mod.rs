@@ -255,7 +255,7 @@ impl Trace {
 impl World {
     /// A running hub and no clusters.
     pub fn new(settings: Settings) -> Self {
-        let uid = |kind: &str| Uid(format!("{kind}-{:016x}", settings.seed));
+        let uid = |kind: &str| Uid::from(format!("{kind}-{:016x}", settings.seed));
         let incarnation = uid("incarnation");
         let group = group::found(settings.seed, settings.replicas, &incarnation, Mvcc::default(), 1);
         let truth = Truth::of(group.check.state());

@@ -29,12 +29,12 @@ const SNAPSHOT_NUMBERS_BYTES: usize = 40;
 impl SnapshotId {
     /// Index, term, revision and hash, big-endian, then the incarnation.
     pub(super) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(SNAPSHOT_NUMBERS_BYTES + self.incarnation.0.len());
+        let mut out = Vec::with_capacity(SNAPSHOT_NUMBERS_BYTES + self.incarnation.as_str().len());
         for number in [self.index, self.term, self.revision] {
             out.put_u64(number);
         }
         out.put_u128(self.hash.0);
-        out.put_slice(self.incarnation.0.as_bytes());
+        out.put_slice(self.incarnation.as_str().as_bytes());
         out.into()
     }
 
@@ -46,7 +46,7 @@ impl SnapshotId {
             term: numbers.get_u64(),
             revision: numbers.get_u64(),
             hash: StateHash(numbers.get_u128()),
-            incarnation: Uid(std::str::from_utf8(incarnation).ok()?.to_owned()),
+            incarnation: Uid::from(std::str::from_utf8(incarnation).ok()?),
         })
     }
 }

@@ -40,7 +40,7 @@ pub fn inspect(dir: &Path) -> Result<Forced, OpenError> {
 /// the state and the least that no member has had as far as the log tells.
 pub fn force_new(dir: &Path, id: impl FnOnce(&Mvcc, ReplicaId) -> ReplicaId) -> Result<Forced, OpenError> {
     let (mut disk, mut forced, state) = read(dir, id)?;
-    forced.incarnation = Uid(uuid::Uuid::new_v4().to_string());
+    forced.incarnation = Uid::from(uuid::Uuid::new_v4().to_string());
     let checkpoint = Checkpoint {
         // Nothing of the old group can be mistaken for what comes now.
         index: forced.index + 1,

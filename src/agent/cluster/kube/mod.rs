@@ -192,7 +192,7 @@ impl Cluster for KubeCluster {
         let (gvk, resource) = self.discovery.served(&self.client, &object.gvk).await?;
         let path = resource.path(&gvk, &placed(object, namespace))?;
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": propagation,
-            "preconditions": {"uid": uid.0}});
+            "preconditions": {"uid": uid.as_str()}});
         let body = Some(("application/json", &options));
         match self.send(Call { method: Method::DELETE, path, executor: Some(namespace), body }).await {
             // A Status says that it is gone, the object itself that it is still on its way.
@@ -225,13 +225,13 @@ impl Cluster for KubeCluster {
             }
         };
         let path = format!("{path}?{query}");
-        patch["metadata"]["uid"] = uid.0.clone().into();
+        patch["metadata"]["uid"] = uid.to_string().into();
         let body = Some((media_type, &patch));
         match self.send(Call { method: Method::PATCH, path, executor: Some(namespace), body }).await {
             Ok(live) => Ok(Some(trimmed(live))),
             // How a member refuses another uid depends on the kind; the name may belong to another object by now.
             Err(rejection) => match self.get(&placed(object, namespace)).await? {
-                Some(live) if live["metadata"]["uid"] == uid.0.as_str() => Err(rejection),
+                Some(live) if live["metadata"]["uid"] == uid.as_str() => Err(rejection),
                 _ => Ok(None),
             },
         }

@@ -216,7 +216,7 @@ impl Rig {
     /// What the hub heard last of an Application.
     pub fn report(&self, application: &str) -> Report {
         let reports = self.sent.iter().rev().filter_map(|message| match message {
-            ToHub::Report(report) if report.application.0 == application => Some(Report::clone(report)),
+            ToHub::Report(report) if report.application.as_str() == application => Some(Report::clone(report)),
             _ => None,
         });
         reports.into_iter().next().expect("a report")
@@ -237,7 +237,7 @@ impl Rig {
 
     pub fn held(&self) -> Vec<(String, u64)> {
         let loaded = self.ledger.clone().load().expect("loads");
-        loaded.entries.iter().map(|entry| (entry.work.application_uid.0.clone(), entry.work.generation)).collect()
+        loaded.entries.iter().map(|entry| (entry.work.application_uid.to_string(), entry.work.generation)).collect()
     }
 
     /// A person changes something in the member.
@@ -476,14 +476,14 @@ impl Member {
                 Answer::Applied(Ok(self.objects[&reference].clone()))
             }
             Call::Delete { object, uid, .. } => {
-                assert_eq!(self.uid(&object), uid.0, "deletes name the object that is there");
+                assert_eq!(self.uid(&object), uid.as_str(), "deletes name the object that is there");
                 self.writes.push(format!("delete {object}"));
                 self.deletes.push(object.clone());
                 self.remove(&object);
                 Answer::Deleted(Ok(Deletion::Gone))
             }
             Call::Patch { object, uid, edit, .. } => {
-                assert_eq!(self.uid(&object), uid.0, "the object that is there is meant");
+                assert_eq!(self.uid(&object), uid.as_str(), "the object that is there is meant");
                 self.writes.push(format!("patch {object}"));
                 let mut live = self.objects[&object].clone();
                 match edit {

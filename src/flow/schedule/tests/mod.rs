@@ -73,7 +73,7 @@ fn cluster(name: &str, room: u32) -> Candidate {
 
 /// Uids that order the other way round than names do, so that an order by uid cannot pass for one by name.
 fn uid_of(name: &str) -> Uid {
-    Uid(name.chars().map(|c| char::from(b'a' + (b'z' - c as u8 % 26) % 26)).collect())
+    Uid::from(name.chars().map(|c| char::from(b'a' + (b'z' - c as u8 % 26) % 26)).collect::<String>())
 }
 
 fn fleet(clusters: &[(&str, u32)]) -> BTreeMap<Uid, Candidate> {

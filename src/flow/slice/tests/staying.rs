@@ -33,7 +33,7 @@ fn line(name: &str, ready: u32, message: &str) -> ComponentReport {
 impl Story {
     /// The agent of a cluster has taken its newest generation, and says this of components.
     fn hear(&mut self, cluster: &str, lines: &[(&str, u32, &str)]) {
-        let row = self.placement.rows.iter().find(|row| row.cluster.0 == cluster).expect("a row");
+        let row = self.placement.rows.iter().find(|row| row.cluster.as_str() == cluster).expect("a row");
         let components = lines.iter().map(|&(name, ready, message)| line(name, ready, message)).collect();
         let report = Report { generation: row.generation, components, ..Report::default() };
         self.reports.insert(cluster.into(), Arc::new(report));
@@ -56,7 +56,7 @@ impl Story {
 
     fn stays(&self) -> bool {
         let listed = self.listed(EU).contains(&"web".to_owned());
-        let eu = self.placement.rows.iter().find(|row| row.cluster.0 == EU);
+        let eu = self.placement.rows.iter().find(|row| row.cluster.as_str() == EU);
         let removed = eu.iter().flat_map(|row| &row.removals).any(|removal| removal.object.name.name == "web");
         assert!(listed != removed, "{:?}", self.placement.rows);
         listed
@@ -138,7 +138,7 @@ fn a_component_that_is_renamed_twice_or_back_loses_nothing() {
     story.revisions.insert("v3".into(), revision(&["web"]));
     let newest = &story.revisions["v3"].components;
     let (back, asked) = resumed(Arc::new(story.placement.clone()), newest, &|name| story.revisions.get(name));
-    let eu = back.rows.iter().find(|row| row.cluster.0 == EU).expect("its row");
+    let eu = back.rows.iter().find(|row| row.cluster.as_str() == EU).expect("its row");
     assert_eq!(eu.components["web"].replicas, Some(2), "placement begins with where it still runs");
     assert_eq!(asked, *story.revisions["v1"].components);
     story.decide_in("v3", &[(EU, &[("web", 2)])]);

@@ -117,7 +117,7 @@ fn drain(session: &mut Session) -> Vec<ToAgent> {
 
 fn works(messages: &[ToAgent]) -> Vec<(String, u64)> {
     let line = |message: &ToAgent| match message {
-        ToAgent::Work(work) => Some((work.application_uid.0.clone(), work.generation)),
+        ToAgent::Work(work) => Some((work.application_uid.to_string(), work.generation)),
         _ => None,
     };
     messages.iter().filter_map(line).collect()

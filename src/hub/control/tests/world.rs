@@ -268,7 +268,7 @@ impl World {
 
     pub fn uid(&mut self) -> Uid {
         self.uids += 1;
-        Uid(format!("00000000-0000-4000-8000-{:012}", self.uids))
+        Uid::from(format!("00000000-0000-4000-8000-{:012}", self.uids))
     }
 
     pub fn join(&mut self, name: &str, room: i64) -> Uid {
@@ -465,7 +465,7 @@ impl Agent {
             let bytes = slices.blob(&work.cluster, &manifest.blob).expect("a blob that its work lists");
             let object: Value = serde_json::from_slice(&bytes).expect("a manifest");
             let replicas = patched.or(object["spec"]["replicas"].as_u64()).unwrap_or(1);
-            let uid = Uid(format!("{}-uid", manifest.object.name.name));
+            let uid = Uid::from(format!("{}-uid", manifest.object.name.name));
             self.objects.insert(manifest.object.clone(), (uid, replicas as u32));
             let cpu = object.pointer("/spec/template/spec/containers/0/resources/requests/cpu").and_then(Value::as_str);
             let cpu = cpu.and_then(|cpu| cpu.strip_suffix('m')?.parse().ok());

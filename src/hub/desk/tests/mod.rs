@@ -478,7 +478,7 @@ struct Agent {
 impl Agent {
     fn report(&self, application: u8) -> FromAgent {
         let generation = self.generations.get(&application).copied().unwrap_or_default();
-        let application = Uid(format!("app-{application}"));
+        let application = Uid::from(format!("app-{application}"));
         let report = Report { application, cluster: self.cluster.clone(), generation, ..Report::default() };
         FromAgent::Report { cluster: self.cluster.clone(), report: report.into() }
     }
@@ -503,7 +503,7 @@ proptest! {
         let mut world = World::new();
         let mut agents: Vec<Agent> = (0..2_u64)
             .map(|n| Agent {
-                cluster: Uid(format!("cluster-{n}")),
+                cluster: Uid::from(format!("cluster-{n}")),
                 at: (n + 1, n + 1),
                 epoch: 1,
                 generations: BTreeMap::new(),
@@ -554,7 +554,7 @@ proptest! {
         world.store(usize::MAX);
         for agent in &agents {
             for (application, generation) in &agent.generations {
-                let key = (agent.cluster.clone(), Uid(format!("app-{application}")));
+                let key = (agent.cluster.clone(), Uid::from(format!("app-{application}")));
                 prop_assert_eq!(world.stored.get(&key), Some(generation), "{:?}", key);
             }
         }

@@ -198,14 +198,14 @@ impl Disk {
             Start::Found => {
                 // Not the very beginning: whoever joins later is behind it, and gets the founders by snapshot.
                 let checkpoint = Checkpoint { index: 1, term: 1, voters: vec![1], ..Checkpoint::default() };
-                (1, Uid(uuid::Uuid::new_v4().to_string()), Ballot { term: 1, vote: 0 }, checkpoint)
+                (1, Uid::from(uuid::Uuid::new_v4().to_string()), Ballot { term: 1, vote: 0 }, checkpoint)
             }
             Start::Join { id, incarnation } => (*id, incarnation.clone(), Ballot::default(), Checkpoint::default()),
         };
         BallotFile::create(&dir.join(BALLOT), id, ballot).map_err(|error| failed(error.into()))?;
         let mut batch = self.database.batch();
         batch.insert(&self.meta, META_FORMAT, FORMAT.to_string());
-        batch.insert(&self.meta, META_INCARNATION, incarnation.0);
+        batch.insert(&self.meta, META_INCARNATION, incarnation.as_str());
         batch.insert(&self.meta, META_REPLICA, id.to_be_bytes());
         batch.insert(&self.meta, META_CHECKPOINT, encode_checkpoint(&checkpoint, 0));
         batch.insert(&self.meta, META_COMMITTED, position(checkpoint.index));
@@ -223,7 +223,7 @@ impl Disk {
         if format != FORMAT.to_string() {
             return Err(OpenError::Format { dir: dir.to_owned(), found: format });
         }
-        let incarnation = Uid(String::from_utf8_lossy(&meta(META_INCARNATION)?).into_owned());
+        let incarnation = Uid::from(String::from_utf8_lossy(&meta(META_INCARNATION)?).into_owned());
         let id = meta(META_REPLICA)?.as_ref().try_into().map(ReplicaId::from_be_bytes);
         let id = id.map_err(|_| damaged(dir, "its id is damaged"))?;
         let (checkpoint, active) =
@@ -317,7 +317,7 @@ impl Disk {
         self.install(install)?;
         let mut batch = self.database.batch();
         batch.insert(&self.meta, META_REPLICA, id.to_be_bytes());
-        batch.insert(&self.meta, META_INCARNATION, incarnation.0.as_str());
+        batch.insert(&self.meta, META_INCARNATION, incarnation.as_str());
         (self.commit)(batch, PersistMode::SyncAll)?;
         fs::rename(dir.join(BALLOT_NEXT), dir.join(BALLOT))?;
         Ok(fs::File::open(dir)?.sync_all()?)
