@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::{Serializer, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, value::RawValue};
 
 use super::{Entry, Revision};
@@ -48,16 +48,42 @@ pub fn encode_record<T: serde::Serialize + ?Sized>(record: &T) -> Result<Bytes, 
     Ok(out.into())
 }
 
-/// A stored object with another status, in the bytes that [`encode`] would give. The other fields are copied as text.
-pub fn with_status(value: &Bytes, status: &Value) -> Result<Bytes, Invalid> {
-    let json = json(value)?;
-    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).map_err(Invalid::Json)?;
-    let status = serde_json::value::to_raw_value(status).map_err(Invalid::Json)?;
-    fields.insert(STATUS.into(), &status);
-    let metadata = fields.remove_entry(METADATA);
-    let mut out = vec![FORMAT];
-    serde_json::Serializer::new(&mut out).collect_map(metadata.into_iter().chain(fields)).map_err(Invalid::Json)?;
-    Ok(out.into())
+/// A stored object, split around the value of its status. The pieces share the stored bytes.
+#[derive(Debug, Clone)]
+pub struct Split {
+    before: Bytes,
+    status: Bytes,
+    after: Bytes,
+}
+
+impl Split {
+    /// `None` if the value is not an object with a status.
+    pub fn of(value: &Bytes) -> Option<Self> {
+        let json = json(value).ok()?;
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).ok()?;
+        let status = fields.get(STATUS)?.get();
+        let start = status.as_ptr().addr() - value.as_ptr().addr();
+        let end = start + status.len();
+        Some(Self { before: value.slice(..start), status: value.slice(start..end), after: value.slice(end..) })
+    }
+
+    /// A typed view of the status.
+    pub fn status<T: DeserializeOwned>(&self) -> Result<T, Invalid> {
+        serde_json::from_slice(&self.status).map_err(Invalid::Json)
+    }
+
+    /// The object with another status, in the bytes that [`encode`] would give.
+    pub fn with_status(&self, status: &Value) -> Bytes {
+        let mut text = Vec::with_capacity(2 * self.status.len());
+        write_json(&mut text, status);
+        [&self.before[..], &text[..], &self.after[..]].concat().into()
+    }
+
+    /// Whether two objects differ at most in their status, judged by their bytes: a no may be wrong if one was encoded
+    /// differently, a yes never is.
+    pub fn same_but_status(&self, other: &Self) -> bool {
+        self.before == other.before && self.after == other.after
+    }
 }
 
 fn write_object(out: &mut Vec<u8>, fields: &Map<String, Value>) {
@@ -125,20 +151,6 @@ pub fn readable_part(value: &Bytes) -> Option<Value> {
 /// A typed view of an object. Read only: writing it back would lose what the type does not know.
 pub fn view<T: DeserializeOwned>(value: &Bytes) -> Result<T, Invalid> {
     serde_json::from_slice(&json(value)?).map_err(Invalid::Json)
-}
-
-/// Whether two objects are the same but for their status, judged by their bytes and not taken apart: a no may be wrong
-/// where one was encoded otherwise, a yes never is.
-pub fn same_but_status(one: &Bytes, other: &Bytes) -> bool {
-    fn without_status(json: &[u8]) -> Option<BTreeMap<&str, &RawValue>> {
-        let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(json).ok()?;
-        fields.remove(STATUS);
-        Some(fields)
-    }
-    let (Ok(one), Ok(other)) = (json(one), json(other)) else { return false };
-    let (Some(one), Some(other)) = (without_status(&one), without_status(&other)) else { return false };
-    one.len() == other.len()
-        && one.iter().zip(&other).all(|((key, value), (other, known))| key == other && value.get() == known.get())
 }
 
 /// The JSON with its resource version, in pieces to be sent one after the other. The long ones share the stored bytes.
@@ -247,11 +259,17 @@ mod tests {
                 object.as_object_mut().map(|fields| fields.remove(STATUS));
                 object
             };
-            let expected = one.is_object() && other.is_object() && without(&one) == without(&other);
-            prop_assert_eq!(same_but_status(&encode(&one), &encode(&other)), expected);
-            let mut told = one.clone();
-            told.as_object_mut().map(|fields| fields.insert(STATUS.to_owned(), status));
-            prop_assert_eq!(same_but_status(&encode(&one), &encode(&told)), one.is_object());
+            let split = |object: &Value, status: &Value| {
+                let mut object = object.clone();
+                object.as_object_mut().map(|fields| fields.insert(STATUS.to_owned(), status.clone()));
+                Split::of(&encode(&object))
+            };
+            let is_same = |other: &Value| {
+                let both = split(&one, &Value::Null).zip(split(other, &status));
+                both.is_some_and(|(one, other)| one.same_but_status(&other))
+            };
+            prop_assert_eq!(is_same(&other), one.is_object() && without(&one) == without(&other));
+            prop_assert_eq!(is_same(&one), one.is_object());
         }
 
         #[test]
@@ -306,10 +324,13 @@ mod tests {
     #[test]
     fn a_replaced_status_gives_the_bytes_of_the_whole_object() {
         let mut object = json!({"kind": "X", "metadata": {"name": "a"}, "spec": {"status": "\n"}, "zone": 1.5});
+        assert!(Split::of(&encode(&object)).is_none());
+        object["status"] = Value::Null;
         for status in [json!({"phase": "new"}), json!({})] {
-            let before = encode(&object);
+            let before = Split::of(&encode(&object)).unwrap();
+            assert_eq!(before.status::<Value>().unwrap(), object["status"]);
             object["status"] = status;
-            assert_eq!(with_status(&before, &object["status"]).unwrap(), encode(&object));
+            assert_eq!(before.with_status(&object["status"]), encode(&object));
         }
     }
 }

@@ -220,8 +220,8 @@ impl Service<'_> {
             "healthy": self.healthy,
             "workloadHealthy": self.healthy,
             "message": self.message,
-            "traits": traits.collect::<Vec<_>>(),
         });
+        service["traits"] = traits.collect();
         if let Some(workload) = self.workload {
             service["workloadDefinition"] = json!({"apiVersion": workload.api_version(), "kind": workload.kind});
         }

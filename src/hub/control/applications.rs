@@ -149,13 +149,19 @@ impl Controller {
         self.reserve(uid);
     }
 
+    /// Whether all decisions of a step can be written. A busy hub that decided for each lane as it becomes free would wake the
+    /// store for every single decision.
+    pub(super) fn has_free_lanes(&self) -> bool {
+        self.lanes.len() + DECISIONS_MAX <= LANES_MAX
+    }
+
     pub(super) fn settle_applications(&mut self, now: Now) {
         self.claims.begin_step(now);
         let (index, waiting) = (&self.index, &self.waiting);
         let rank = |uid: &Uid, at_ms| (Reverse(index.priority(uid)), waiting.since_ms(uid).unwrap_or(at_ms));
         self.due.ripen(now.monotonic_ms, rank);
         let ripe = self.due.ripe().filter(|(uid, _)| !self.lanes.contains_key(*uid));
-        let most = DECISIONS_MAX.min(LANES_MAX.saturating_sub(self.lanes.len()));
+        let most = if self.has_free_lanes() { DECISIONS_MAX } else { 0 };
         let mut due: Vec<(Uid, Due)> = ripe.map(|(uid, due)| (uid.clone(), due)).take(most + 1).collect();
         let more = due.len() > most;
         due.truncate(most);

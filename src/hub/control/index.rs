@@ -78,6 +78,8 @@ pub struct Index {
 #[derive(Clone)]
 pub struct StoredApplication {
     pub entry: Entry,
+    /// `None` until it has a status.
+    pub split: Option<object::Split>,
     pub view: Arc<Application>,
     pub spec_digest: Digest,
 }
@@ -293,9 +295,12 @@ impl Index {
             return Ok(());
         };
         let known = self.uids.get(key).and_then(|uid| self.applications.get_mut(uid));
-        if let Some(known) = known.filter(|known| object::same_but_status(&known.entry.value, &entry.value)) {
+        let split = object::Split::of(&entry.value);
+        if let Some(known) = known
+            && known.split.as_ref().zip(split.as_ref()).is_some_and(|(old, new)| old.same_but_status(new))
+        {
             // Most changes are the hub's own writes of the status.
-            known.entry = entry.clone();
+            (known.entry, known.split) = (entry.clone(), split);
             return Ok(());
         }
         let value = object::decode(&entry.value)?;
@@ -317,7 +322,7 @@ impl Index {
             Some(affinity) => drop(self.affinities.insert(uid.clone(), affinity)),
             None => drop(self.affinities.remove(&uid)),
         }
-        let stored = StoredApplication { entry: entry.clone(), view: Arc::new(view), spec_digest };
+        let stored = StoredApplication { entry: entry.clone(), split, view: Arc::new(view), spec_digest };
         self.applications.insert(uid.clone(), stored);
         self.rank(&uid);
         Ok(())

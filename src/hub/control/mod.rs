@@ -19,7 +19,6 @@ pub use self::driver::{Beats, run};
 pub use self::turn::LEADER;
 use self::{
     agenda::{Agenda, Due},
-    applications::LANES_MAX,
     brake::{Brake, Losses},
     clusters::Member,
     expiry::Housekeeping,
@@ -324,7 +323,7 @@ impl Controller {
             return None;
         }
         let free = |uid: &Uid| !self.lanes.contains_key(uid);
-        let decides = !self.halted && self.lanes.len() < LANES_MAX;
+        let decides = !self.halted && self.has_free_lanes();
         let clusters = self.clusters_due.iter().filter(|(uid, _)| free(uid));
         let clusters = clusters.map(|(uid, at_ms)| self.refusals.until_ms(uid).max(*at_ms));
         let others = [

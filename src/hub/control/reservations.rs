@@ -208,7 +208,10 @@ impl Held {
             }
         }
         for (demand, replicas) in &reserved {
-            *self.sums.entry(demand.clone()).or_default() += u64::from(*replicas);
+            match self.sums.get_mut(demand) {
+                Some(sum) => *sum += u64::from(*replicas),
+                None => drop(self.sums.insert(demand.clone(), u64::from(*replicas))),
+            }
         }
         match reserved.is_empty() {
             true => self.applications.remove(application),
@@ -219,27 +222,27 @@ impl Held {
 }
 
 /// By demand, in order.
-fn summed(reserved: &Reserved) -> Reserved {
-    let mut sums: BTreeMap<&Demand, u32> = BTreeMap::new();
-    for (demand, replicas) in reserved {
-        let sum = sums.entry(demand).or_default();
-        *sum = sum.saturating_add(*replicas);
-    }
-    sums.into_iter().map(|(demand, replicas)| (demand.clone(), replicas)).collect()
+fn summed(reserved: Reserved) -> Reserved {
+    merged(reserved, u32::saturating_add)
+}
+
+/// One entry for each demand, in order.
+fn merged(mut reserved: Reserved, merge: fn(u32, u32) -> u32) -> Reserved {
+    reserved.sort();
+    reserved.dedup_by(|(demand, replicas), (kept, known)| {
+        let is_same = demand == kept;
+        if is_same {
+            *known = merge(*known, *replicas);
+        }
+        is_same
+    });
+    reserved
 }
 
 /// All that is needed whichever of the two is true. For different demands both are held: a large pod does not need less
 /// than many small ones.
 pub fn either(one: Reserved, other: Reserved) -> Reserved {
-    if one.is_empty() || one == other {
-        return summed(&other);
-    }
-    let mut most: BTreeMap<Demand, u32> = summed(&one).into_iter().collect();
-    for (demand, replicas) in summed(&other) {
-        let known = most.entry(demand).or_default();
-        *known = replicas.max(*known);
-    }
-    most.into_iter().collect()
+    merged(summed(one).into_iter().chain(summed(other)).collect(), u32::max)
 }
 
 /// Replicas of a row that are not seen yet. `reported` is the revision of the report, if it is still known. With
@@ -495,10 +498,7 @@ mod tests {
             let replicas = Some(ReplicaCount { desired, bound, ..ReplicaCount::default() });
             let line = ComponentReport { name: "web".into(), replicas, ..ComponentReport::default() };
             let report = Report { generation: 7, components: vec![line], ..Report::default() };
-            summed(&outstanding(&row, &revision, Some(&report), None, false))
-                .iter()
-                .map(|(_, replicas)| *replicas)
-                .sum()
+            summed(outstanding(&row, &revision, Some(&report), None, false)).iter().map(|(_, replicas)| *replicas).sum()
         };
         assert_eq!(outstanding(&row, &revision, None, None, false), [(cpu(1000), 1)]);
         let counts: [u32; 4] = [still(1, 0), still(1, 1), still(0, 0), still(10, 4)];

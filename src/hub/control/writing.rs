@@ -190,11 +190,7 @@ fn summary(stored: &StoredApplication) -> Value {
         status: Value,
         conditions: Value,
     }
-    #[derive(Default, Deserialize)]
-    struct Object {
-        status: Status,
-    }
-    let Object { status: Status { status, conditions } } = object::view(&stored.entry.value).unwrap_or_default();
+    let Status { status, conditions } = stored.split.as_ref().and_then(|split| split.status().ok()).unwrap_or_default();
     Value::from_iter([("status", status), ("conditions", conditions)])
 }
 
@@ -203,7 +199,7 @@ fn with_status(stored: &StoredApplication, status: &Value) -> Bytes {
     let finalizers = &stored.view.metadata.finalizers;
     let has_finalizer = finalizers.iter().any(|finalizer| finalizer == WORKS_FINALIZER);
     if has_finalizer
-        && let Ok(value) = object::with_status(&stored.entry.value, status)
+        && let Some(value) = stored.split.as_ref().map(|split| split.with_status(status))
         && value.len() <= STORED_OBJECT_BYTES_MAX
     {
         return value;
