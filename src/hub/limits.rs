@@ -84,7 +84,9 @@ impl Room {
 }
 
 /// Connections of clients and agents, where as many files may be open.
-pub const CONNECTIONS_MAX: usize = 16_384;
+pub const CONNECTIONS_MAX: usize = 32_768;
+/// Connections beyond this number are all for agents: 10,000 clusters have 20,000.
+const CONNECTIONS_SHARED_MAX: usize = 16_384;
 /// The least that is kept, however few files may be open.
 pub const CONNECTIONS_MIN: usize = 64;
 /// Open files that are never spent on connections: the store, logs, connections to other replicas and to plug-ins.
@@ -96,7 +98,8 @@ pub const PEER_ROOM: Room = Room { handshakes: 32, anonymous: 32, people: 0, mac
 pub fn room(files: u64) -> Room {
     let files = usize::try_from(files).unwrap_or(usize::MAX);
     let connections = files.saturating_sub(FILES_RESERVED + PEER_ROOM.total()).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
-    let (handshakes, people) = (connections / 8, connections / 4);
+    let shared = connections.min(CONNECTIONS_SHARED_MAX);
+    let (handshakes, people) = (shared / 8, shared / 4);
     Room { handshakes, anonymous: handshakes, people, machines: connections - 2 * handshakes - people }
 }
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;

@@ -174,4 +174,5 @@ fn connections_leave_files_for_the_store() {
         let all = (room.total() + limits::PEER_ROOM.total() + limits::FILES_RESERVED) as u64;
         assert!(files < 1024 || all <= files, "{files}");
     }
+    assert!(limits::room(20_000).machines >= 10_000 && limits::room(65_536).machines >= 20_000);
 }
