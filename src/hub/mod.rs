@@ -268,7 +268,7 @@ impl Hub {
 }
 
 /// Raises how many files this process may open to what the system lets it, and says how many that are.
-fn allow_open_files() -> u64 {
+pub(crate) fn allow_open_files() -> u64 {
     let allowed = rlimit::increase_nofile_limit(u64::MAX);
     let files = allowed.or_else(|error| {
         tracing::warn!(%error, "the limit on open files cannot be raised");

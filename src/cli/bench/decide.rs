@@ -31,7 +31,7 @@ const PIECE: usize = 500;
 pub async fn run(directory: &Path, clusters: usize, count: usize) -> anyhow::Result<Row> {
     let hub = Hub::start(directory).await?;
     let tokens = hub.invite((0..clusters).map(name)).await?;
-    let agents = Members::start(directory, &Orders { hub: hub.url.clone(), tokens }).await?;
+    let agents = Members::start(directory, &Orders::new(&hub.url, tokens)).await?;
     hub.wait_for_clusters(clusters).await?;
     hub.make_namespace(NAMESPACE).await?;
     cordon(&hub, clusters, true).await?;

@@ -38,7 +38,7 @@ pub fn arrivals(members: usize) -> Arrivals {
 pub async fn embedded(directory: &Path, members: usize, arrivals: Arrivals) -> anyhow::Result<Row> {
     let hub = Hub::start(directory).await?;
     let tokens = hub.invite((0..members).map(name)).await?;
-    let mut agents = Members::start(directory, &Orders { hub: hub.url.clone(), tokens }).await?;
+    let mut agents = Members::start(directory, &Orders::new(&hub.url, tokens)).await?;
     hub.wait_for_clusters(members).await?;
     hub.make_namespace(NAMESPACE).await?;
     // The first delivery makes the namespace in every member and opens every connection.

@@ -17,14 +17,17 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Row,
-    hub::{CLUSTERS, Hub, applications, create, each, placed},
+    hub::{CLUSTERS, Hub, applications, create, each, get, placed},
     load::{Samples, milliseconds},
     members::{Members, Orders, name},
     real,
     rest::{CREATES_AT_ONCE, NAMESPACE, SETTLING},
 };
 use crate::{
-    hub::limits::{self, CLUSTER_GRACE},
+    hub::{
+        allow_open_files,
+        limits::{self, CLUSTER_GRACE},
+    },
     kinds::DRILL_REVIEW,
     model::{
         Conditions,
@@ -36,6 +39,9 @@ use crate::{
 
 /// Number of the member that is lost.
 const LOST: usize = 0;
+/// Its nodes have two pod slots for each Application: a pod that has just started counts twice, as used and as reserved, until
+/// its report is stored.
+const LOST_NODES: usize = 20;
 /// Clusters of one Application, with one replica in each.
 const SPREAD: usize = 3;
 /// Clusters whose loss is drilled, each by itself.
@@ -67,8 +73,13 @@ pub struct Options {
 pub async fn run(directory: &Path, options: &Options) -> anyhow::Result<Vec<Row>> {
     let (clusters, count) = (options.real.unwrap_or(options.clusters), usize::from(options.applications));
     ensure!(clusters >= SPREAD, "at least {SPREAD} clusters are required");
-    let most = limits::room(u64::MAX).machines / 2;
-    ensure!(clusters <= most, "one replica of the hub accepts the agents of at most {most} clusters");
+    // The processes of the members inherit the raised limit.
+    let files = allow_open_files();
+    let most = limits::room(files).machines / 2;
+    ensure!(
+        clusters <= most,
+        "with {files} open files, one replica of the hub accepts the agents of at most {most} clusters"
+    );
     let hub = Hub::start_with(directory, CLUSTER_GRACE).await?;
     let mut rows = Vec::new();
     if options.real.is_some() {
@@ -80,8 +91,9 @@ pub async fn run(directory: &Path, options: &Options) -> anyhow::Result<Vec<Row>
         // In a process of its own, which can be paused and killed.
         let apart = directory.join("lost");
         std::fs::create_dir(&apart)?;
-        let lost = Members::start(&apart, &Orders { hub: hub.url.clone(), tokens: vec![tokens.remove(LOST)] }).await?;
-        let _others = Members::start(directory, &Orders { hub: hub.url.clone(), tokens }).await?;
+        let orders = Orders { nodes: LOST_NODES, ..Orders::new(&hub.url, vec![tokens.remove(LOST)]) };
+        let lost = Members::start(&apart, &orders).await?;
+        let _others = Members::start(directory, &Orders::new(&hub.url, tokens)).await?;
         hub.wait_for_clusters(clusters).await?;
         fill(&hub, clusters, count).await?;
         if options.rest_seconds > 0 {
@@ -116,7 +128,19 @@ async fn fill(hub: &Hub, clusters: usize, count: usize) -> anyhow::Result<()> {
         async move { create(&client, &applications(NAMESPACE), &object).await }
     })
     .await?;
-    hub.wait_for_running(NAMESPACE, count, WAIT_MAX).await
+    hub.wait_for_running(NAMESPACE, count, WAIT_MAX).await?;
+    check_all_affected(&get(&hub.client(), &applications(NAMESPACE)).await?)
+}
+
+/// The measurement would wait in vain for the failover of an Application that has no replica in the lost cluster.
+fn check_all_affected(list: &Value) -> anyhow::Result<()> {
+    let lost = name(LOST);
+    for application in list["items"].as_array().context("a list without items")? {
+        let mut rows = application["status"]["placement"]["rows"].as_array().into_iter().flatten();
+        let known = &application["metadata"]["name"];
+        ensure!(rows.any(|row| row["cluster"] == lost), "{lost} had no room for {known}: use fewer Applications");
+    }
+    Ok(())
 }
 
 async fn heartbeats(hub: &Hub, clusters: usize, seconds: u64) -> anyhow::Result<Value> {
@@ -263,6 +287,13 @@ async fn watch(hub: &Hub, path: &str) -> anyhow::Result<impl Stream<Item = anyho
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_application_that_the_loss_would_not_affect_is_an_error() {
+        let placed_in = |number| json!({"status": {"placement": {"rows": [{"cluster": name(number)}]}}});
+        assert!(check_all_affected(&json!({"items": [placed_in(LOST)]})).is_ok());
+        assert!(check_all_affected(&json!({"items": [placed_in(LOST), placed_in(LOST + 1)]})).is_err());
+    }
 
     #[test]
     fn the_last_application_counts_and_only_its_first_change() {

@@ -53,6 +53,15 @@ pub struct Orders {
     pub hub: String,
     /// One for each member.
     pub tokens: Vec<String>,
+    /// Nodes of each member.
+    pub nodes: usize,
+}
+
+impl Orders {
+    /// For members of the usual size.
+    pub fn new(hub: &str, tokens: Vec<String>) -> Self {
+        Self { hub: hub.to_owned(), tokens, nodes: NODES }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +183,7 @@ async fn follow_orders() -> anyhow::Result<()> {
     for (number, token) in orders.tokens.iter().enumerate() {
         let member = Member {
             number,
+            nodes: orders.nodes,
             hub: orders.hub.clone(),
             token: token.parse()?,
             told: told.clone(),
@@ -220,6 +230,7 @@ async fn tell(mut queue: mpsc::UnboundedReceiver<Told>) {
 
 struct Member {
     number: usize,
+    nodes: usize,
     hub: String,
     token: join::Token,
     told: mpsc::UnboundedSender<Told>,
@@ -230,7 +241,7 @@ impl Member {
     async fn run(self, joining: &tokio::sync::Semaphore, stop: CancellationToken) -> anyhow::Result<()> {
         // Tokens are named after their clusters.
         let name = self.token.name.clone();
-        let config = Config::uniform(&name, "bench", NODES, NODE_CPU_MILLI, NODE_MEMORY_BYTES);
+        let config = Config::uniform(&name, "bench", self.nodes, NODE_CPU_MILLI, NODE_MEMORY_BYTES);
         let cluster = SimulatedCluster::new(config, Timestamp(jiff::Timestamp::now()));
         let keep = Arc::new(Memory::default());
         let request = join::Request {

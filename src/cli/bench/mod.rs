@@ -181,9 +181,11 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let directory = parent.join(format!("hanse-bench-{}", std::process::id()));
     std::fs::create_dir_all(&directory).with_context(|| format!("cannot make {}", directory.display()))?;
     let measured = tokio::select! {
-        measured = measure(&args.area, &directory) => measured,
+        // A signal to the process group ends the hub too, and the measurement fails because of that.
+        biased;
         // Values are dropped on the way out, and with them go the processes that were started.
         stopped = stop_signal() => stopped.and_then(|signal| bail!("stopped by {signal}")),
+        measured = measure(&args.area, &directory) => measured,
     };
     // Logs are worth keeping only where something failed.
     if let Err(error) = measured {

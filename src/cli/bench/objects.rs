@@ -14,7 +14,7 @@ use super::{
 pub async fn run(directory: &Path, objects: usize) -> anyhow::Result<Row> {
     let hub = Hub::start(directory).await?;
     let tokens = hub.invite(std::iter::once(name(0))).await?;
-    let agents = Members::start(directory, &Orders { hub: hub.url.clone(), tokens }).await?;
+    let agents = Members::start(directory, &Orders::new(&hub.url, tokens)).await?;
     hub.wait_for_clusters(1).await?;
     hub.make_namespace(NAMESPACE).await?;
     let (hub_before, agents_before, begin) = (hub.usage()?, agents.usage()?, Instant::now());

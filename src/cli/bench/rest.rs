@@ -20,7 +20,7 @@ pub const SETTLING: Duration = Duration::from_secs(45);
 pub async fn run(directory: &Path, count: usize, members: usize, seconds: u64) -> anyhow::Result<Row> {
     let hub = Hub::start(directory).await?;
     let tokens = hub.invite((0..members).map(name)).await?;
-    let mut agents = Members::start(directory, &Orders { hub: hub.url.clone(), tokens }).await?;
+    let mut agents = Members::start(directory, &Orders::new(&hub.url, tokens)).await?;
     hub.wait_for_clusters(members).await?;
     fill(&hub, count, (0..members).map(name).collect()).await?;
 

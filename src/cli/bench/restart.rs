@@ -31,7 +31,7 @@ const CLUSTERS: &str = "/apis/hub.hanse.dev/v1alpha1/clusters";
 pub async fn run(directory: &Path, count: usize, members: usize) -> anyhow::Result<Row> {
     let mut hub = Hub::start(directory).await?;
     let tokens = hub.invite((0..members).map(name)).await?;
-    let mut agents = Members::start(directory, &Orders { hub: hub.url.clone(), tokens }).await?;
+    let mut agents = Members::start(directory, &Orders::new(&hub.url, tokens)).await?;
     hub.wait_for_clusters(members).await?;
     hub.make_namespace(NAMESPACE).await?;
     let (client, begin) = (hub.client(), Instant::now());
