@@ -69,8 +69,8 @@ impl Command {
     fn log(&self) -> &'static str {
         match self {
             Self::Hub(_) | Self::Agent(_) => "warn,hanse=info",
-            // The tour kills what its client talks to.
-            Self::Quickstart(_) => "warn,kube_client=off",
+            // The tour and the benchmarks start and kill what their clients talk to.
+            Self::Quickstart(_) | Self::Bench(_) => "warn,kube_client=off",
             _ => "warn",
         }
     }
