@@ -63,8 +63,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
 fn listed(cluster: &Cluster) -> impl Iterator<Item = Listed<'_>> {
     let open = match FailoverPhase::of(cluster) {
         Some(FailoverPhase::Lost) => "FailedOver",
-        Some(phase @ (FailoverPhase::Waiting | FailoverPhase::Returning)) => phase.reason(),
         Some(FailoverPhase::Returned) | None => "StandInsRemain",
+        Some(phase) => phase.reason(),
     };
     cluster.status.failovers.incidents.iter().map(move |incident| Listed {
         cluster: &cluster.metadata.name,

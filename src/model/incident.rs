@@ -37,6 +37,9 @@ pub struct Incident {
     /// Absent while the brake holds the failover back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_over: Option<Timestamp>,
+    /// When the hub last decided by itself that the returning cluster was lost again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_again: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
     /// The user who requested the failover; absent if the hub decided it.

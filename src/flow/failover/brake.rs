@@ -27,13 +27,16 @@ pub struct Surroundings {
     pub region: Option<(String, Census)>,
     /// Most clusters were silent less than [`super::times::CALM_GRACES`] ago.
     pub were_most_silent: bool,
+    /// So were all clusters of its region.
+    pub was_region_silent: bool,
     /// Names of other clusters that the hub failed over less than [`super::times::PAUSE_GRACES`] ago.
     pub failed_over: Vec<String>,
 }
 
 /// Why a cluster does not fail over without a user's request; `None` if it does.
 pub fn objection(surroundings: &Surroundings) -> Option<String> {
-    let Surroundings { others: Census { all, heard }, region, were_most_silent, failed_over } = surroundings;
+    let Surroundings { others: Census { all, heard }, region, were_most_silent, was_region_silent, failed_over } =
+        surroundings;
     if *all == 0 {
         return Some("there is no other cluster".into());
     }
@@ -50,6 +53,9 @@ pub fn objection(surroundings: &Surroundings) -> Option<String> {
         && !is_planted(Bug::BrakeIgnoresRegion)
     {
         return Some(format!("all clusters of the region {region} are silent"));
+    }
+    if *was_region_silent && !is_planted(Bug::BrakeIgnoresRegion) {
+        return Some("all clusters of its region were silent a moment ago".into());
     }
     let most = ((all + 1) / CLUSTERS_PER_FAILOVER).max(1);
     (failed_over.len() >= most && !is_planted(Bug::BrakeIgnoresPause))

@@ -4,7 +4,7 @@
 
 use super::{
     brake::{self, Census, Surroundings},
-    times::{FINAL_GRACES, LONG_GRACES, SHORT_GRACES, patience_ms, probation_ms},
+    times::{CALM_GRACES, FINAL_GRACES, LONG_GRACES, SHORT_GRACES, patience_ms, probation_ms},
 };
 use crate::{
     kinds::{
@@ -30,6 +30,8 @@ pub enum FailoverPhase {
     Lost,
     /// Heard again, and not yet ready for long enough.
     Returning,
+    /// Silent again while it was returning, and the brake holds: its stand-ins stay, and no others start.
+    WaitingAgain,
     Returned,
 }
 
@@ -79,6 +81,7 @@ impl FailoverPhase {
         let condition = cluster.status.conditions.get(FAILED_OVER)?;
         Some(match (condition.status, condition.reason.as_str()) {
             (Truth::True, RETURNING) => Self::Returning,
+            (Truth::True, AWAITING_CONFIRMATION) => Self::WaitingAgain,
             (Truth::True, _) => Self::Lost,
             (_, AWAITING_CONFIRMATION) => Self::Waiting,
             _ => Self::Returned,
@@ -87,13 +90,18 @@ impl FailoverPhase {
 
     /// Whether other clusters stand in: the status of the condition.
     pub fn is_failed_over(self) -> bool {
-        matches!(self, Self::Lost | Self::Returning)
+        matches!(self, Self::Lost | Self::Returning | Self::WaitingAgain)
+    }
+
+    /// Whether the brake holds a failover back.
+    pub fn is_braked(self) -> bool {
+        matches!(self, Self::Waiting | Self::WaitingAgain)
     }
 
     /// The reason of the condition.
     pub fn reason(self) -> &'static str {
         match self {
-            Self::Waiting => AWAITING_CONFIRMATION,
+            Self::Waiting | Self::WaitingAgain => AWAITING_CONFIRMATION,
             Self::Lost => UNREACHABLE,
             Self::Returning => RETURNING,
             Self::Returned => "Returned",
@@ -104,17 +112,18 @@ impl FailoverPhase {
 impl Watched<'_> {
     /// The next phase. `surroundings` looks at the whole fleet, and is called only if the brake has to be asked.
     pub fn judge(&self, surroundings: impl FnOnce() -> Surroundings) -> Verdict {
-        use FailoverPhase::{Lost, Returned, Returning};
-        let patience_left_ms = self.patience_ms().saturating_sub(self.silent_ms);
-        match (FailoverPhase::of(self.cluster), self.contact, self.requested_by()) {
-            (Some(Lost | Returning), Contact::Heard { .. }, _) => self.returning(),
+        use FailoverPhase::{Lost, Returned, Returning, WaitingAgain};
+        let stored = FailoverPhase::of(self.cluster);
+        // A new leader does not know when the cause of the brake ended.
+        let is_inherited = self.last_beat.is_none() && stored.is_some_and(FailoverPhase::is_braked);
+        let calm_ms = if is_inherited { CALM_GRACES * self.grace_ms } else { 0 };
+        let patience_left_ms = self.patience_ms().max(calm_ms).saturating_sub(self.silent_ms);
+        match (stored, self.contact, self.requested_by()) {
+            (Some(Lost | Returning | WaitingAgain), Contact::Heard { .. }, _) => self.returning(),
             (_, Contact::Awaited, _) | (Some(Lost), ..) | (Some(Returned), Contact::Heard { .. }, _) => {
                 self.unchanged()
             }
-            (Some(Returning), ..) if patience_left_ms > 0 => {
-                Verdict { valid_ms: Some(patience_left_ms), ..self.unchanged() }
-            }
-            (Some(Returning), ..) => lost(format!("no heartbeat for {} again", human_duration(self.silent_ms))),
+            (Some(Returning | WaitingAgain), Contact::Stopped, None) => self.unchanged(),
             (_, Contact::Heard { .. }, _) | (_, Contact::Stopped, None) => Verdict::default(),
             (_, _, Some(user)) => lost(format!("{user} requested it")),
             _ if patience_left_ms > 0 => Verdict { valid_ms: Some(patience_left_ms), ..self.unchanged() },
@@ -135,12 +144,13 @@ impl Watched<'_> {
             (Contact::Awaited, None) if FailoverPhase::of(self.cluster) == Some(FailoverPhase::Returning) => {
                 return None;
             }
+            // A silence after its return counts only once the brake has let it pass.
+            _ if FailoverPhase::of(self.cluster) != Some(FailoverPhase::Lost) => return Some(0),
             (_, None) => self.stored_ms(Truth::Unknown).map_or(0, |unknown_ms| unknown_ms + self.grace_ms),
             (_, Some(_)) => 0,
         };
-        // A user knows that it is lost: nothing has to be waited for. That says nothing of a silence after its return.
-        let is_back = FailoverPhase::of(self.cluster) == Some(FailoverPhase::Returning);
-        let requested_ms = self.requested_by().filter(|_| !is_back).map_or(0, |_| LONG_GRACES * self.grace_ms);
+        // A user knows that it is lost: nothing has to be waited for.
+        let requested_ms = self.requested_by().map_or(0, |_| LONG_GRACES * self.grace_ms);
         // A drill never lasts long enough to preempt.
         let most_ms = self.drilled_by().map_or(u64::MAX, |_| (FINAL_GRACES - 1) * self.grace_ms);
         Some(self.silent_ms.max(stored_ms).max(requested_ms).min(most_ms))
@@ -189,8 +199,9 @@ impl Watched<'_> {
                 "the hub {verb} no heartbeat for {silence}, and heard {heard} of {all} other clusters"
             ));
         };
+        let has_failed_over = FailoverPhase::of(self.cluster).is_some_and(FailoverPhase::is_failed_over);
         Verdict {
-            phase: Some(FailoverPhase::Waiting),
+            phase: Some(if has_failed_over { FailoverPhase::WaitingAgain } else { FailoverPhase::Waiting }),
             message: format!("{why}; if the cluster is lost: hanse failover {}", self.cluster.metadata.name),
             valid_ms: Some(SHORT_GRACES * self.grace_ms),
         }

@@ -102,14 +102,17 @@ impl Draft<'_> {
     fn note_phase(&mut self, before: Option<FailoverPhase>, verdict: &Verdict) {
         let (watched, message) = (self.watched, verdict.message.clone());
         match verdict.phase {
-            Some(FailoverPhase::Waiting) => self.step(true, "FailoverWaits", message),
+            Some(FailoverPhase::Waiting | FailoverPhase::WaitingAgain) => self.step(true, "FailoverWaits", message),
             Some(FailoverPhase::Lost) => {
                 if watched.drilled_by().is_none() {
                     self.history.losses.add(watched.now);
                     let silence = Silence { since: watched.silent_since(), ready_pods: self.impact.ready_pods };
                     self.incident.ungraded.get_or_insert(silence);
                 }
-                if before == Some(FailoverPhase::Returning) {
+                if before.is_some_and(FailoverPhase::is_failed_over) {
+                    if watched.requested_by().or(watched.drilled_by()).is_none() {
+                        self.incident.lost_again = Some(watched.now);
+                    }
                     return self.step(true, "LostAgain", message);
                 }
                 self.incident.failed_over = Some(watched.now);

@@ -54,7 +54,7 @@ impl Controller {
             is_ready: status.conditions.is_true(READY),
             is_silent: status.conditions.get(READY).is_some_and(|ready| ready.status == Truth::Unknown),
             is_failed_over: phase.is_some_and(FailoverPhase::is_failed_over),
-            is_braked: phase == Some(FailoverPhase::Waiting),
+            is_braked: phase.is_some_and(FailoverPhase::is_braked),
             holds_removals: status.conditions.is_true(AWAITING_CONFIRMATION),
             failovers: status.failovers.losses.total,
             false_alarms: status.failovers.false_alarms.total,

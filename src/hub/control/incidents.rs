@@ -1,7 +1,7 @@
 //! Incidents: which clusters count as lost, and the record of each loss.
 //!
 //! Gathers what this leader has heard for the decisions of [`crate::flow::failover`]. Their results are stored in the status
-//! of the Cluster; the state here is derived from that, except for the time since most clusters were silent.
+//! of the Cluster; the state here is derived from that, except for the time since most clusters, or a region, were silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +20,7 @@ use crate::{
         },
     },
     kinds::cluster::{FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION},
-    model::{
-        Cluster, Now, Uid,
-        cluster::{FAILED_OVER, REGION_LABEL},
-    },
+    model::{Cluster, Now, Uid, cluster::REGION_LABEL},
     store::object,
     wire::limits::BEAT_INTERVAL_MS,
 };
@@ -37,20 +34,26 @@ pub struct Failover {
     pauses_ms: BTreeMap<Uid, u64>,
     /// Until when no cluster fails over without a request: most clusters were silent a moment ago.
     calm_ms: u64,
-    /// Clusters that count as lost.
-    pub(super) lost: BTreeSet<Uid>,
+    /// The same for the clusters of a region that was silent as a whole.
+    regions_calm_ms: BTreeMap<String, u64>,
+    /// The stored phase of each cluster that has failed over, or waits for that.
+    phases: BTreeMap<Uid, FailoverPhase>,
     /// Clusters that have failed over, until their incident ends.
     open: BTreeSet<Uid>,
 }
 
 impl Failover {
     pub fn is_lost(&self, cluster: &Uid) -> bool {
-        self.lost.contains(cluster)
+        self.phases.get(cluster).is_some_and(|phase| phase.is_failed_over())
+    }
+
+    pub fn is_any_lost(&self) -> bool {
+        self.phases.values().any(|phase| phase.is_failed_over())
     }
 
     pub fn forget(&mut self, cluster: &Uid) {
         self.pauses_ms.remove(cluster);
-        self.lost.remove(cluster);
+        self.phases.remove(cluster);
         self.open.remove(cluster);
     }
 }
@@ -81,13 +84,14 @@ impl Controller {
         let uid = &view.metadata.uid;
         let Some(watched) = self.watched(now, view) else { return Verdict::default() };
         let verdict = watched.judge(|| self.surroundings(now.monotonic_ms, view));
-        let is_lost = verdict.phase.is_some_and(FailoverPhase::is_failed_over);
+        let fails_over = verdict.phase == Some(FailoverPhase::Lost) && FailoverPhase::of(view) != verdict.phase;
         let is_requested = watched.requested_by().is_some();
-        if is_lost && !is_requested && watched.drilled_by().is_none() && !self.failover.is_lost(uid) {
+        if fails_over && !is_requested && watched.drilled_by().is_none() {
             // The next cluster may be judged before this verdict is stored.
             self.failover.pauses_ms.insert(uid.clone(), now.monotonic_ms + PAUSE_GRACES * self.settings.grace_ms);
         }
-        let is_answered = is_requested && !is_lost && watched.ready_ms().is_some();
+        // A request holds for one silence.
+        let is_answered = is_requested && matches!(watched.contact, Contact::Heard { .. });
         if is_answered && let Some(annotations) = object::annotations_mut(object) {
             [FAILOVER_ANNOTATION, FAILOVER_AUTHOR_ANNOTATION].iter().for_each(|key| drop(annotations.remove(*key)));
         }
@@ -140,32 +144,50 @@ impl Controller {
         }
     }
 
-    /// Notes whether most clusters are silent: for some time after that, none fails over by itself.
+    /// Notes whether most clusters, or all of a region, are silent: for some time after that, none of them fails over by itself.
     pub(super) fn note_silence(&mut self, now_ms: u64) {
         let is_expected = |member: &Member| !matches!(member.state, State::Stopped | State::Unreachable);
         let Census { all, heard } = self.census(|uid, _| !self.is_known_lost(uid), is_expected);
+        let calm_ms = now_ms + CALM_GRACES * self.settings.grace_ms;
         if heard * 2 < all {
-            self.failover.calm_ms = now_ms + CALM_GRACES * self.settings.grace_ms;
+            self.failover.calm_ms = calm_ms;
         }
+        self.failover.regions_calm_ms.retain(|_, until_ms| now_ms < *until_ms);
+        if heard == all {
+            return;
+        }
+        let mut regions: BTreeMap<&String, Census> = BTreeMap::new();
+        for (uid, known) in self.fleet.iter().filter(|(_, known)| is_counted(known)) {
+            let Some(region) = known.labels.get(REGION_LABEL) else { continue };
+            let census = regions.entry(region).or_default();
+            census.all += 1;
+            census.heard += usize::from(self.members.get(uid).is_some_and(is_expected));
+        }
+        let silent = regions.into_iter().filter(|(_, census)| census.all > 1 && census.heard == 0);
+        self.failover.regions_calm_ms.extend(silent.map(|(region, _)| (region.clone(), calm_ms)));
     }
 
     /// A Cluster changed in the store: Applications there are decided again when it begins or ends to count as lost.
     pub(super) fn on_failover(&mut self, now: Now, uid: &Uid) {
         let Some(view) = self.index.clusters.get(uid).map(|stored| stored.view.clone()) else { return };
         // The pause may have begun under another leader.
-        let automatic = view.status.failovers.incidents.iter().filter(|incident| incident.requested_by.is_none());
-        if let Some(at) = automatic.filter_map(|incident| incident.failed_over).max() {
+        let automatic = view.status.failovers.incidents.iter().filter_map(|incident| {
+            incident.lost_again.or(incident.failed_over.filter(|_| incident.requested_by.is_none()))
+        });
+        if let Some(at) = automatic.max() {
             let left_ms = (PAUSE_GRACES * self.settings.grace_ms).saturating_sub(now.wall.millis_since(at));
             self.failover.pauses_ms.entry(uid.clone()).or_insert(now.monotonic_ms + left_ms);
         }
-        let changes = match view.status.conditions.is_true(FAILED_OVER) {
-            true => self.failover.lost.insert(uid.clone()),
-            false => self.failover.lost.remove(uid),
+        let phase = FailoverPhase::of(&view).filter(|phase| *phase != FailoverPhase::Returned);
+        let before = match phase {
+            Some(phase) => self.failover.phases.insert(uid.clone(), phase),
+            None => self.failover.phases.remove(uid),
         };
+        let decides = before.into_iter().chain(phase).any(FailoverPhase::is_failed_over);
         // A request for a cluster that is lost already lets more move.
-        if changes || view.metadata.annotations.contains_key(FAILOVER_ANNOTATION) {
+        if before != phase || view.metadata.annotations.contains_key(FAILOVER_ANNOTATION) {
             for application in self.index.tenants.get(uid).cloned().unwrap_or_default() {
-                self.mark(&application, now.monotonic_ms, true);
+                self.mark(&application, now.monotonic_ms, decides);
             }
         }
     }
@@ -180,6 +202,9 @@ impl Controller {
         let pausing = self.failover.pauses_ms.iter().filter(|(other, until_ms)| *other != uid && now_ms < **until_ms);
         Surroundings {
             others: self.census(|other, _| other != uid && !self.is_known_lost(other), Member::is_heard),
+            was_region_silent: region
+                .as_ref()
+                .is_some_and(|(name, _)| self.failover.regions_calm_ms.contains_key(name)),
             region,
             were_most_silent: now_ms < self.failover.calm_ms,
             failed_over: pausing.filter_map(|(other, _)| Some(self.fleet.get(other)?.name.clone())).collect(),
@@ -188,11 +213,12 @@ impl Controller {
 
     /// Whether a cluster has failed over and is still silent. Its silence says nothing about the hub's network.
     fn is_known_lost(&self, cluster: &Uid) -> bool {
-        self.failover.is_lost(cluster) && !self.members.get(cluster).is_some_and(Member::is_heard)
+        self.failover.phases.get(cluster) == Some(&FailoverPhase::Lost)
+            && !self.members.get(cluster).is_some_and(Member::is_heard)
     }
 
     fn census(&self, is_meant: impl Fn(&Uid, &Candidate) -> bool, is_heard: fn(&Member) -> bool) -> Census {
-        let meant = self.fleet.iter().filter(|(uid, known)| known.accepted && !known.deleting && is_meant(uid, known));
+        let meant = self.fleet.iter().filter(|(uid, known)| is_counted(known) && is_meant(uid, known));
         meant.fold(Census::default(), |Census { all, heard }, (uid, _)| Census {
             all: all + 1,
             heard: heard + usize::from(self.members.get(uid).is_some_and(is_heard)),
@@ -204,4 +230,9 @@ impl Controller {
         let due = self.clusters_due.entry(uid.clone()).or_insert(at_ms);
         *due = at_ms.min(*due);
     }
+}
+
+/// Whether the brake counts a cluster.
+fn is_counted(cluster: &Candidate) -> bool {
+    cluster.accepted && !cluster.deleting
 }

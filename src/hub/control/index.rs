@@ -13,6 +13,7 @@ use super::sharing::Names;
 use crate::{
     flow::{
         eligibility::{Profile, Profiles, neighbours::affinity_of},
+        failover::cluster::FailoverPhase,
         runs,
     },
     hub::{
@@ -28,7 +29,7 @@ use crate::{
         Application, Cluster, Digest, Placement, Report, Timestamp, Uid,
         application::Affinity,
         binding::Binding,
-        cluster::{ClusterSpec, ClusterStatus, FAILED_OVER},
+        cluster::{ClusterSpec, ClusterStatus},
         failover::{FailoverPolicy, FleetPolicy},
         object::Metadata,
         placement::{Refusal, Row},
@@ -352,10 +353,10 @@ impl Index {
             self.clusters.remove(&old);
             touched.clusters.insert(old);
         }
-        let is_lost = |view: &Cluster| view.status.conditions.is_true(FAILED_OVER);
         let same = |known: &StoredCluster| {
             let known = &*known.view;
-            (&known.metadata, &known.spec, is_lost(known)) == (&view.metadata, &view.spec, is_lost(&view))
+            (&known.metadata, &known.spec, FailoverPhase::of(known))
+                == (&view.metadata, &view.spec, FailoverPhase::of(&view))
         };
         if !self.clusters.get(&uid).is_some_and(same) {
             touched.clusters.insert(uid.clone());

@@ -28,7 +28,7 @@ impl Controller {
             application,
             fleet: &self.fleet,
             grace_ms: self.settings.grace_ms,
-            is_any_lost: !self.failover.lost.is_empty(),
+            is_any_lost: self.failover.is_any_lost(),
             state_of: &|cluster| self.cluster_state(now, cluster),
             off_by: &|cluster| self.off_by(cluster),
             is_to_be_left: &is_to_be_left,

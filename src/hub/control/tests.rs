@@ -7,6 +7,7 @@ mod drills;
 mod edits;
 mod endpoints;
 mod failover;
+mod failover_brake;
 mod failover_pace;
 mod failover_policy;
 mod failover_requests;
