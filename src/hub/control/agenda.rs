@@ -1,4 +1,4 @@
-//! Agenda: which Application is handled next, and when.
+//! Agenda: which Application or Cluster is handled next, and when.
 
 use std::{
     cmp::Reverse,
@@ -89,6 +89,27 @@ impl Agenda {
         let ripe = self.ripe.iter().find(|(_, application)| may_be(application));
         let ripe = ripe.and_then(|(_, application)| Some(self.get(application)?.at_ms));
         ripe.or_else(|| self.by_time.iter().find(|(_, application)| may_be(application)).map(|(at_ms, _)| *at_ms))
+    }
+}
+
+/// When the status of each Cluster is computed next, in `monotonic_ms`. Only the earliest time is kept, so each computation has
+/// to mark again what is still to come.
+#[derive(Default)]
+pub struct ClustersDue(BTreeMap<Uid, u64>);
+
+impl ClustersDue {
+    /// Not later than this.
+    pub fn mark(&mut self, cluster: &Uid, at_ms: u64) {
+        let due_ms = self.0.entry(cluster.clone()).or_insert(at_ms);
+        *due_ms = at_ms.min(*due_ms);
+    }
+
+    pub fn remove(&mut self, cluster: &Uid) {
+        self.0.remove(cluster);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Uid, &u64)> {
+        self.0.iter()
     }
 }
 

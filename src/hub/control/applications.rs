@@ -117,7 +117,7 @@ impl Controller {
         // What is to leave may go as soon as enough is healthy, here or elsewhere.
         let is_leaving = placement.is_leaving();
         for hold in placement.holds.iter().filter(|hold| hold.waits_for == *cluster) {
-            self.clusters_due.entry(hold.cluster.clone()).or_insert(now.monotonic_ms + TELL_MS);
+            self.clusters_due.mark(&hold.cluster, now.monotonic_ms + TELL_MS);
         }
         let rows = placement.rows.len() as u64;
         let pace = PACE_MS + PACE_MS_PER_ROW * rows + PACE_MS_PER_WAITING * self.due.len() as u64;
@@ -142,7 +142,7 @@ impl Controller {
         self.retries.remove(uid);
         self.refusals.clear(uid);
         for cluster in self.brake.on_decision(uid, &AllowedRemovals::new(), &Losses::new()) {
-            self.clusters_due.entry(cluster).or_insert(0);
+            self.clusters_due.mark(&cluster, 0);
         }
         self.lanes.remove(uid);
         self.reservations.take_doubt(uid);
@@ -187,7 +187,7 @@ impl Controller {
         for (cluster, losing) in by_cluster {
             let works = self.index.tenants.get(cluster).map_or(0, BTreeSet::len);
             self.brake.judge(now.monotonic_ms, cluster, losing, works);
-            self.clusters_due.insert(cluster.clone(), now.monotonic_ms);
+            self.clusters_due.mark(cluster, now.monotonic_ms);
         }
         for application in braked.keys() {
             self.settle_application(now, application, true, true);
@@ -266,7 +266,7 @@ impl Controller {
         let (mut allowed, losses) = self.removals(now, &matter, (&decided.0, &decided.1), &solution, settles);
         if !settles {
             for cluster in self.brake.on_decision(uid, &allowed, &losses) {
-                self.clusters_due.entry(cluster).or_insert(now.monotonic_ms + TELL_MS);
+                self.clusters_due.mark(&cluster, now.monotonic_ms + TELL_MS);
             }
         }
         if !judged && !losses.is_empty() {

@@ -105,7 +105,7 @@ impl Controller {
                 let stored = self.index.clusters.get(&cluster);
                 let frozen = stored.is_some_and(|stored| stored.view.metadata.annotations.contains_key(FROZEN));
                 self.member(&cluster).freezes = !frozen;
-                self.clusters_due.insert(cluster, now.monotonic_ms);
+                self.clusters_due.mark(&cluster, now.monotonic_ms);
             }
             FromAgent::Preflight { cluster, result } => self.on_preflight(now, &cluster, result),
             FromAgent::Heard(heard) => self.on_heard(now, &heard),
@@ -155,9 +155,7 @@ impl Controller {
             self.check_soon(now);
             self.on_capacity_heard(now, cluster);
         }
-        let due = due.max(now.monotonic_ms);
-        let known = self.clusters_due.entry(cluster.clone()).or_insert(due);
-        *known = due.min(*known);
+        self.clusters_due.mark(cluster, due.max(now.monotonic_ms));
     }
 
     /// A Cluster came, went or changed; wakes the Applications concerned, and all of them if it came or went.
@@ -188,7 +186,7 @@ impl Controller {
                 self.mark(&application, now.monotonic_ms, true);
             }
         }
-        self.clusters_due.insert(uid.clone(), now.monotonic_ms);
+        self.clusters_due.mark(uid, now.monotonic_ms);
         // What is heard of it stays as it was heard.
         let known = self.fleet.get(uid).cloned();
         let heard = known.as_ref().map(|known| (known.silent, known.room.clone())).unwrap_or_default();
@@ -232,7 +230,7 @@ impl Controller {
         if outage.is_some() {
             self.on_capacity_lost(now, uid);
         }
-        self.clusters_due.insert(uid.clone(), now.monotonic_ms);
+        self.clusters_due.mark(uid, now.monotonic_ms);
         for application in self.index.tenants.get(uid).cloned().unwrap_or_default() {
             // What is to leave may wait for its voice, and so does a rebalance.
             let is_leaving = self.index.placement(&application).is_some_and(|placement| placement.is_leaving());
@@ -248,9 +246,9 @@ impl Controller {
     pub(super) fn tell_of_leaving(&mut self, now: Now) {
         for (uid, cluster) in self.fleet.iter() {
             if cluster.deleting {
-                self.clusters_due.insert(uid.clone(), now.monotonic_ms);
+                self.clusters_due.mark(uid, now.monotonic_ms);
             } else if cluster.draining {
-                self.clusters_due.entry(uid.clone()).or_insert(now.monotonic_ms + TELL_MS);
+                self.clusters_due.mark(uid, now.monotonic_ms + TELL_MS);
             }
         }
     }
@@ -304,13 +302,19 @@ impl Controller {
             return self.finish_cluster(now, &stored);
         }
         if self.is_drain_open(&stored.view) {
-            self.clusters_due.insert(uid.clone(), now.monotonic_ms + TELL_MS);
+            self.clusters_due.mark(uid, now.monotonic_ms + TELL_MS);
         }
         let is_answered = self.confirm_removals(now, uid, &stored.view);
         let mut object = stored.object();
         self.settle_drill(now, &stored.view, &mut object);
         let failover = self.settle_incident(now, &stored.view, &mut object);
         let sketched = self.write_status(now, uid, (&stored.view, failover), &mut object);
+        if let Some(Member { sketch: Some(sketch), sketch_written_ms: Some(written_ms), .. }) = self.members.get(uid)
+            && !sketched
+            && differs(stored.view.status.sketch.as_ref(), sketch)
+        {
+            self.clusters_due.mark(uid, written_ms + SKETCH_MS_MIN);
+        }
         if is_answered && let Some(annotations) = object::annotations_mut(&mut object) {
             [CONFIRM_ANNOTATION, CONFIRM_AUTHOR_ANNOTATION].iter().for_each(|key| drop(annotations.remove(*key)));
         }

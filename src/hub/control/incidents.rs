@@ -226,9 +226,9 @@ impl Controller {
     }
 
     pub(super) fn look_at_cluster(&mut self, now: Now, uid: &Uid, in_ms: Option<u64>) {
-        let Some(at_ms) = in_ms.map(|in_ms| now.monotonic_ms + in_ms) else { return };
-        let due = self.clusters_due.entry(uid.clone()).or_insert(at_ms);
-        *due = at_ms.min(*due);
+        if let Some(in_ms) = in_ms {
+            self.clusters_due.mark(uid, now.monotonic_ms + in_ms);
+        }
     }
 }
 

@@ -255,7 +255,7 @@ impl Controller {
         member.liveness.sends_heartbeats = facts.heartbeats;
         if member.facts.as_ref() != Some(&facts) {
             member.facts = Some(facts);
-            self.clusters_due.insert(cluster.clone(), now.monotonic_ms);
+            self.clusters_due.mark(cluster, now.monotonic_ms);
         }
         if is_upgraded {
             self.wake_fenced(now);
@@ -291,7 +291,7 @@ impl Controller {
         let state = member.liveness.state(now.monotonic_ms, self.settings.silence_ms);
         if std::mem::replace(&mut member.state, state) != state {
             member.ready_since_ms = (state == State::Ready).then_some(now.monotonic_ms);
-            self.clusters_due.insert(cluster.clone(), now.monotonic_ms);
+            self.clusters_due.mark(cluster, now.monotonic_ms);
             self.on_truth(now, cluster);
         }
     }

@@ -18,7 +18,7 @@ pub use self::driver::{Beats, run};
 #[cfg(test)]
 pub use self::turn::LEADER;
 use self::{
-    agenda::{Agenda, Due},
+    agenda::{Agenda, ClustersDue, Due},
     brake::{Brake, Losses},
     clusters::Member,
     expiry::Housekeeping,
@@ -244,7 +244,7 @@ pub struct Controller {
     due: Agenda,
     /// Applications that would lose replicas without a request for it, until all due Applications have been decided.
     losing: BTreeMap<Uid, Losses>,
-    clusters_due: BTreeMap<Uid, u64>,
+    clusters_due: ClustersDue,
     settling: Settling,
     hearing: Hearing,
     silence_check_ms: u64,
@@ -527,7 +527,8 @@ impl Controller {
         self.end_lane(uid);
         let at_ms = self.refusals.until_ms(uid).max(now.monotonic_ms + pause);
         if self.index.clusters.contains_key(uid) {
-            self.clusters_due.insert(uid.clone(), at_ms);
+            self.clusters_due.remove(uid);
+            self.clusters_due.mark(uid, at_ms);
         } else {
             self.due.set(uid, Due { at_ms, decide: true });
             // Other Applications may have been decided on what it was about to get.

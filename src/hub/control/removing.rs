@@ -118,7 +118,7 @@ impl Controller {
             due.is_some_and(|due| due.at_ms <= now.monotonic_ms + CAPACITY_MS)
         };
         if self.index.tenants.get(uid).is_some_and(|tenants| tenants.iter().any(is_undecided)) {
-            self.clusters_due.insert(uid.clone(), now.monotonic_ms + TELL_MS);
+            self.clusters_due.mark(uid, now.monotonic_ms + TELL_MS);
             return false;
         }
         if self.held_removals(uid).is_some() {

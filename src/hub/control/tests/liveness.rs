@@ -239,3 +239,17 @@ fn a_cluster_whose_api_server_is_away_is_degraded_and_gets_nothing_new() {
     world.settle();
     assert!(world.shares(&late).contains_key("eu"), "{:?}", world.shares(&late));
 }
+
+#[test]
+fn a_sketch_that_waits_to_be_stored_is_not_forgotten_when_facts_are_stored_first() {
+    let mut world = World::with(&[("eu", 40)]);
+    let sketch = |world: &World| world.cluster("eu")["status"]["sketch"].take();
+    let before = sketch(&world);
+    world.agent("eu").room = 80;
+    world.settle();
+    world.say_facts("eu", "s1", "");
+    world.settle();
+    assert_eq!(sketch(&world), before);
+    world.pass(25_000);
+    assert_ne!(sketch(&world), before);
+}
