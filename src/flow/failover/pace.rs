@@ -13,7 +13,7 @@ use crate::{
     schedule::{Problem, Solution},
 };
 
-/// Pods of stand-ins that are not ready yet, in one cluster. A larger copy that cannot be divided starts alone.
+/// Pods of stand-ins that are not ready yet, in one cluster. Decision 27 lists the exceptions.
 pub const STARTING_MAX: u32 = 100;
 
 /// By cluster: the pods of the stand-ins of a placement that are not known to be ready.
@@ -64,8 +64,10 @@ pub(crate) fn limit(fleet: &Fleet, problem: &Problem, solution: &mut Solution) {
         }
         free = free.saturating_sub(whole);
         for &component in parts.iter().filter(|component| component.demand.is_some()) {
-            let allowed = more(component).min(free);
-            free = free.saturating_sub(pods(component, allowed));
+            // The other pods of a component start with its first replica in a cluster.
+            let others = if had(component).is_none() { pods(component, 1) - 1 } else { 0 };
+            let allowed = more(component).min(free.saturating_sub(others.min(STARTING_MAX - 1)));
+            free = free.saturating_sub(allowed.saturating_add(others));
             cuts.extend((allowed < more(component)).then_some((component, allowed)));
         }
         if cuts.is_empty() {

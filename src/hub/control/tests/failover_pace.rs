@@ -137,3 +137,17 @@ fn no_application_fails_over_twice_in_an_hour_without_a_request() {
     world.pass(3 * MINUTE);
     assert_eq!(clusters(&world, &web), ["ap", "eu", "us"]);
 }
+
+#[test]
+fn the_other_pods_of_a_component_count_among_the_hundred() {
+    let mut world = World::with(&[("eu", 1_000)]);
+    let web = [world.apply_bundle("web", (150, Some(30)), divided())];
+    world.settle();
+    world.join("us", 1_000);
+    world.agent("us").unready = true;
+    lose(&mut world, "eu");
+    assert_eq!(in_cluster(&world, &web, "us"), 70);
+    world.agent("us").unready = false;
+    world.pass(10_000);
+    assert_eq!(in_cluster(&world, &web, "us"), 150);
+}
