@@ -151,7 +151,12 @@ impl Counted {
         }
         let policies = problem.policies.iter().map(|policy| relaxed(policy, hidden.len() as u64)).collect();
         let components = scaled::components(problem, &hidden);
-        let problem = Problem { previous: Some(Arc::new(next)), policies, components, ..problem.clone() };
+        let mut lost = problem.lost.clone();
+        if lost.iter().any(|(cluster, loss)| loss.is_silent() && hidden.contains_key(cluster)) {
+            // A returning cluster whose replicas are all needed again may stand in for one that is lost now.
+            lost.retain(|cluster, loss| *loss != Loss::Returned || hidden.contains_key(cluster));
+        }
+        let problem = Problem { previous: Some(Arc::new(next)), lost, policies, components, ..problem.clone() };
         Some(Self { problem, hidden })
     }
 

@@ -43,7 +43,20 @@ pub fn next(problem: &Problem, decided: &Counts, solution: &Solution) -> Vec<Sta
         let runs = count(&now, &known.cluster, &known.component);
         let left = match problem.lost.get(&known.lost) {
             Some(Loss::Left) => 0,
-            Some(_) => runs,
+            Some(_) => {
+                // One stays, so that the return of the cluster is still waited for.
+                let is_sibling = |other: &StandIn| (&other.lost, &other.component) == (&known.lost, &known.component);
+                let left =
+                    |other: &StandIn| in_proportion(previous, other, count(&now, &other.cluster, &other.component));
+                let is_kept = || {
+                    previous.stand_ins.iter().any(|other| is_sibling(other) && left(other) > 0)
+                        || next.iter().any(|(other, replicas)| is_sibling(other) && *replicas > 0)
+                };
+                match left(known) {
+                    0 if !is_kept() => runs.min(1),
+                    left => runs.min(left),
+                }
+            }
             None if is_silent(&known.cluster) => runs,
             // Its cluster counts again: only what may not leave yet.
             None => runs.saturating_sub(count(decided, &known.cluster, &known.component)),
@@ -75,6 +88,14 @@ pub fn next(problem: &Problem, decided: &Counts, solution: &Solution) -> Vec<Sta
     }
     next.retain(|_, replicas| *replicas > 0);
     next.into_iter().map(|(stand_in, replicas)| StandIn { replicas, ..stand_in }).collect()
+}
+
+/// What is left of a stand-in if its cluster `runs` fewer replicas: stand-ins and the cluster's own replicas shrink alike.
+fn in_proportion(previous: &Placement, known: &StandIn, runs: u32) -> u32 {
+    let row = previous.rows.iter().find(|row| row.cluster == known.cluster);
+    let had = row.and_then(|row| row.components.get(&known.component)?.replicas).filter(|had| *had > runs);
+    had.map(u64::from)
+        .map_or(known.replicas, |had| ((u64::from(known.replicas) * u64::from(runs) + had / 2) / had) as u32)
 }
 
 /// Replicas in a cluster that were booked as stand-ins in this decision.

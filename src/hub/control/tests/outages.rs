@@ -164,3 +164,21 @@ fn a_deletion_is_done_in_four_clusters_and_in_the_lost_one_when_it_is_back() {
     world.pass(MINUTE);
     assert_eq!((world.running("eu").len(), world.app("web")), (0, json!(null)));
 }
+
+#[test]
+fn a_total_that_is_reduced_during_a_loss_is_divided_as_before_after_the_return() {
+    for (clusters, each) in [(2, 1), (3, 1), (3, 2)] {
+        let (mut world, web) = fleet(clusters, 20);
+        world.agent("eu").up = false;
+        world.pass(MINUTE);
+        let wanted = each * clusters as u32;
+        world.apply("web", wanted, divided());
+        world.pass(MINUTE);
+        world.agent("eu").up = true;
+        world.pass(9 * MINUTE);
+        let during = world.shares(&web);
+        assert_eq!(during.values().sum::<u32>() - during["eu"], wanted, "{during:?}");
+        world.pass(2 * MINUTE);
+        assert_eq!(Vec::from_iter(world.shares(&web).into_values()), vec![each; clusters], "after {during:?}");
+    }
+}

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
+    failover_requests::lose,
     priorities::class,
     world::{World, divided},
 };
@@ -278,4 +279,21 @@ fn a_drill_foresees_what_the_failover_moves() {
             assert_eq!(moved, changes.map(|to| (to.cluster.clone(), to.to)).collect(), "{ap}, {us}: {application:?}");
         }
     }
+}
+
+#[test]
+fn a_returning_cluster_has_room_for_the_replicas_of_the_next_one_that_is_lost() {
+    let mut world = World::with(&[("eu", 20), ("us", 50)]);
+    let web = world.apply("web", 7, divided());
+    world.settle();
+    let before = world.shares(&web);
+    lose(&mut world, "eu");
+    world.agent("eu").up = true;
+    world.pass(ROUND);
+    assert_eq!(survives(&world, "web"), "True: eu,us");
+    lose(&mut world, "us");
+    assert_eq!(world.shares(&web)["eu"], 7);
+    world.agent("us").up = true;
+    world.pass(12 * MINUTE);
+    assert_eq!(world.shares(&web), before);
 }
