@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use self::service::Service;
 use crate::{
-    failover::{command, fence},
+    eligibility::policies::{Policies, Spread},
+    failover::{command, countdown::Countdown, fence, may_run_twice},
     kinds::oam,
     model::{
         Application, Conditions, FieldError, Now, ObjectName, Placement, Report, Uid,
@@ -22,8 +23,9 @@ use crate::{
         failover::FailoverPolicy,
         placement::{Claim, Hold, Row, Share, StandIn, Staying, Victim, by_reason},
         report::{ObjectReport, ObjectState, WAITS_FOR_REPLACEMENT},
-        revision::Revision,
+        revision::{RenderedComponent, Revision},
         survival::{Risk, SURVIVAL_AT_RISK},
+        text::counted,
     },
 };
 
@@ -68,6 +70,8 @@ pub struct Facts<'a> {
     pub reports: &'a BTreeMap<Uid, Arc<Report>>,
     /// Why a cluster is not ready; `None` if it is. A cluster that is not listed no longer exists.
     pub clusters: &'a BTreeMap<Uid, Option<Outage>>,
+    /// For the clusters of the placement that are not ready.
+    pub countdowns: &'a BTreeMap<Uid, Countdown>,
     /// Why the newest spec could not be rendered; empty if it was.
     pub faults: &'a [FieldError],
     /// Why the placement was decided without the answer of a plug-in.
@@ -87,13 +91,26 @@ impl Facts<'_> {
         self.clusters.get(cluster) == Some(&None)
     }
 
+    /// A component of the newest revision.
+    fn component(&self, name: &str) -> Option<&RenderedComponent> {
+        self.revision?.1.components.iter().find(|known| known.name == name)
+    }
+
     /// Whether what a silent cluster runs of a component runs elsewhere instead.
     fn is_replaced(&self, row: &Row, component: &str) -> bool {
         let Some(placement) = self.placement.filter(|placement| !placement.stand_ins.is_empty()) else { return false };
-        let newest = self.revision.into_iter().flat_map(|(_, revision)| revision.components.iter());
-        let known = newest.filter(|known| known.name == component).find_map(|known| known.replicas.as_ref());
-        let wanted = known.map_or(1, |replicas| replicas.count);
-        !self.is_heard(&row.cluster) && placement.is_replaced(row, component, wanted, |cluster| self.is_heard(cluster))
+        let known = self.component(component);
+        let wanted = known.and_then(|known| known.replicas.as_ref()).map_or(1, |replicas| replicas.count);
+        // A component without pods, such as a ConfigMap, goes along with the stand-ins of others.
+        let goes_along = |stand_in: &StandIn| {
+            stand_in.lost == row.cluster
+                && known.is_some_and(|known| known.demand.is_none() && may_run_twice(known))
+                && self.is_heard(&stand_in.cluster)
+                && placement.counts(component).contains_key(&stand_in.cluster)
+        };
+        !self.is_heard(&row.cluster)
+            && (placement.is_replaced(row, component, wanted, |cluster| self.is_heard(cluster))
+                || placement.stand_ins.iter().any(goes_along))
     }
 }
 
@@ -414,8 +431,11 @@ fn conditions(now: Now, facts: &Facts<'_>, progress: &Progress<'_>) -> Condition
     if !standing_in.is_empty() {
         let kept = facts.placement.filter(|placement| placement.failover.needs_failback);
         let advice = kept.map(|placement| format!("to return: {}", command("failback", &placement.application)));
+        let mut stand_ins = facts.placement.into_iter().flat_map(|placement| &placement.stand_ins);
+        let is_back = stand_ins.all(|stand_in| facts.is_heard(&stand_in.lost));
+        let advice = advice.or(is_back.then(|| "the cluster is back, and has to stay healthy for some time".into()));
         let words: Vec<String> = standing_in.iter().take(TERMS_MAX).cloned().chain(advice).collect();
-        set(FAILED_OVER, (Truth::True, "ClusterLost", words.join("; ")));
+        set(FAILED_OVER, (Truth::True, if is_back { "ClusterReturning" } else { "ClusterLost" }, words.join("; ")));
     } else if !observed.is_empty() {
         set(FAILED_OVER, (Truth::False, WOULD_FAIL_OVER, observed.clone()));
     }
@@ -643,21 +663,33 @@ pub fn name_of<'p>(placement: &'p Placement, cluster: &'p Uid) -> &'p str {
 
 /// `30 = 12 + 10 + 8`, or `80 wanted: 43 = 12 + 15 + 16, 37 wait`; several components are told apart by name, `api 2 = 2; web 9
 /// = 3 + 4 + 2`. Old components come last: `old web 2 = 2 until webshop is healthy`. An Application without replicas to count,
-/// such as a Job, has copies: `3 copies`.
+/// such as a Job, has copies: `3 copies`. Replicas in a lost cluster are part of the sum: `7 = 2 + 5, with 2 stand-ins`.
 fn sum(facts: &Facts<'_>, placement: &Placement) -> String {
     let names: Vec<&str> = facts.application.spec.components.iter().map(|component| component.name.as_str()).collect();
     let mut sums = Vec::new();
     for name in &names {
-        // Replicas in a lost cluster are not part of the sum if others run in their place.
-        let share = |row: &Row| placement.staying(row, name).filter(|_| !facts.is_replaced(row, name))?;
-        let terms: Vec<u32> = placement.rows.iter().filter_map(share).collect();
+        let terms: Vec<u32> = placement.rows.iter().filter_map(|row| placement.staying(row, name)?).collect();
         if terms.is_empty() {
             continue;
         }
         let label = if names.len() > 1 { format!("{name} ") } else { String::new() };
-        let sum = sum_of(&terms);
+        let is_ending = |known: &StandIn| placement.holds_in(&known.cluster).any(|hold| hold.component == *name);
+        let stand_ins = placement.stand_ins.iter().filter(|known| known.component == *name && !is_ending(known));
+        let sum = match stand_ins.map(|known| u64::from(known.replicas)).sum::<u64>() {
+            0 => sum_of(&terms),
+            stand_ins => format!("{}, with {}", sum_of(&terms), counted(stand_ins, "stand-in")),
+        };
+        // Replicas in a lost cluster are both placed and missing.
+        let declared = || {
+            let spread = Policies::read(&facts.application.spec.policies).ok()?.spread(name).1;
+            let has_lost = spread != Spread::Duplicated && !facts.countdowns.is_empty();
+            Some(u64::from(facts.component(name)?.replicas.as_ref().filter(|_| has_lost)?.count))
+        };
         sums.push(match placement.missing.get(*name) {
-            Some(missing) => format!("{label}{} wanted: {sum}, {missing} wait", total(&terms) + u64::from(*missing)),
+            Some(missing) => {
+                let wanted = declared().unwrap_or(total(&terms) + u64::from(*missing));
+                format!("{label}{wanted} wanted: {sum}, {missing} wait")
+            }
             None => format!("{label}{sum}"),
         });
     }

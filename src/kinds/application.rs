@@ -10,7 +10,7 @@ use super::{
 };
 use crate::model::{
     Digest, FieldError, GroupVersionKind,
-    cluster::AWAITING_CONFIRMATION,
+    cluster::{AWAITING_CONFIRMATION, FAILED_OVER},
     failover::FailoverRequest,
     object::{FieldErrorKind::Invalid, Metadata},
     text::cut,
@@ -118,7 +118,7 @@ pub fn application() -> Kind {
             Column {
                 name: "Message",
                 type_: ColumnType::String,
-                description: "Why the Application is not ready.",
+                description: "Why the Application is not ready, and what stands in for a lost cluster.",
                 priority: 0,
                 cell: message,
             },
@@ -309,7 +309,7 @@ fn spec() -> Schema {
     .required(["name", "type"]);
     let policy = Schema::object([
         ("name", Schema::string()),
-        ("type", Schema::string().describe("One of topology, placement.")),
+        ("type", Schema::string().describe("One of topology, placement, failover.")),
         ("properties", Schema::free_form().describe("Parameters of the type.")),
     ])
     .required(["type"]);
@@ -506,9 +506,10 @@ fn services(app: &Value) -> impl Iterator<Item = &Value> {
     app["status"]["services"].as_array().into_iter().flatten()
 }
 
+/// The list of services may be cut, and includes those that stand-ins replace.
 fn healthy(app: &Value) -> Value {
-    let (total, healthy) = services(app)
-        .fold((0, 0), |(total, healthy), service| (total + 1, healthy + usize::from(service["healthy"] == true)));
+    let [total, healthy] =
+        ["total", "healthy"].map(|count| app["status"]["serviceCounts"][count].as_u64().unwrap_or(0));
     if total == 0 { Value::Null } else { format!("{healthy}/{total}").into() }
 }
 
@@ -540,15 +541,15 @@ fn clusters(app: &Value) -> Value {
 const MESSAGE_MAX: usize = 300;
 
 /// Removals that wait for a user, and the first thing that is wrong: a service's message, or the reason of a condition that
-/// is not met.
+/// is not met. Then the stand-ins.
 fn message(app: &Value) -> Value {
     let service = services(app).find(|service| service["healthy"] == false && service["message"] != "");
     let condition = |type_: &str, status: &str| {
         let mut conditions = app["status"]["conditions"].as_array().into_iter().flatten();
         conditions.find(|condition| condition["type"] == *type_ && condition["status"] == *status)
     };
-    let wrong = service.or_else(|| condition("Ready", "False"));
-    let told = [condition(AWAITING_CONFIRMATION, "True"), wrong].into_iter().flatten();
+    let wrong = service.filter(|_| condition("Ready", "True").is_none()).or_else(|| condition("Ready", "False"));
+    let told = [condition(AWAITING_CONFIRMATION, "True"), wrong, condition(FAILED_OVER, "True")].into_iter().flatten();
     let lines = told.filter_map(|found| found["message"].as_str()?.lines().next());
     let message = lines.collect::<Vec<_>>().join("; ");
     match message.char_indices().nth(MESSAGE_MAX) {

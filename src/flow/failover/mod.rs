@@ -21,6 +21,7 @@ use crate::{
 
 pub mod brake;
 pub mod cluster;
+pub mod countdown;
 pub mod fence;
 pub mod grade;
 pub mod impact;

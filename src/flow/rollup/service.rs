@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Facts;
 use crate::{
-    eligibility::policies::Policies,
+    eligibility::policies::{Policies, Spread},
     failover::waits,
     model::{
         Component, ObjectRef, Report,
@@ -16,7 +16,9 @@ use crate::{
         placement::{Row, Share},
         report::{ComponentReport, Health, ObjectReport, ObjectState, is_transient},
         revision::RenderedComponent,
+        run::RunState,
     },
+    runs::is_over,
 };
 
 pub struct Service<'a> {
@@ -63,7 +65,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Unhealthy ones first, then in order of component and cluster name.
+/// Unhealthy ones first, of those the replaced ones last; then in order of component and cluster name.
 pub fn services<'a>(facts: &Facts<'a>) -> Vec<Service<'a>> {
     let declared = facts.application.spec.components.iter().map(|component| (component.name.as_str(), component));
     let mut components = Components { declared: declared.collect(), rendered: BTreeMap::new() };
@@ -79,7 +81,7 @@ pub fn services<'a>(facts: &Facts<'a>) -> Vec<Service<'a>> {
             services.push(service(facts, &components, row, component, share, &lines));
         }
     }
-    services.sort_by_key(|service| (service.healthy, service.component, service.cluster));
+    services.sort_by_key(|service| (service.healthy, service.replaced, service.component, service.cluster));
     services
 }
 
@@ -112,6 +114,9 @@ fn service<'a>(
         broken: false,
         stalled: false,
     };
+    if let Some(message) = outage.and(rendered).and_then(|rendered| completed(row, rendered)) {
+        return Service { healthy: true, behind: false, unknown: false, message, ..service };
+    }
     match facts.reports.get(&row.cluster) {
         None => service.message = format!("waiting for the first report of cluster {}", row.cluster_name),
         Some(report) => judge(&mut service, row, rendered, share, report, lines),
@@ -120,20 +125,45 @@ fn service<'a>(
         service.healthy = false;
         // What has no pods is healthy without a word.
         let known = if service.message.is_empty() { "healthy" } else { &service.message };
-        let newest = facts.revision.map(|(_, revision)| &*revision.components).unwrap_or_default();
-        let policy = FailoverPolicy::of(&facts.application.spec.policies).or(facts.failover_defaults);
-        let policies = Policies::read(&facts.application.spec.policies).unwrap_or_default();
-        let placement = facts.placement.filter(|_| outage == Outage::AgentSilent && !service.replaced);
-        let why = placement.and_then(|placement| {
-            let waits = waits((&policy, &policies), newest, &placement.failover, &row.cluster);
-            Some(waits.get(component)?.words(&placement.application, &row.cluster_name))
-        });
-        let waits = why.map(|why| format!("; {component} waits for this cluster, because {why}")).unwrap_or_default();
-        let is_queued = waits.is_empty() && placement.is_some_and(|placement| !placement.failover.queued.is_empty());
-        let waits = if is_queued { "; more stand-ins start when those before them are ready" } else { &waits };
+        let is_waiting = outage == Outage::AgentSilent && !service.replaced;
+        let why = is_waiting.then(|| why_not_replaced(facts, row, component)).flatten();
+        let waits = why.map(|why| format!("; {why}")).unwrap_or_default();
         service.message = format!("{}{waits}; last known: {known}", outage.words(&row.cluster_name));
     }
     service
+}
+
+/// The message of a component whose pods have all succeeded, here or in another cluster. No outage changes that.
+fn completed(row: &Row, component: &RenderedComponent) -> Option<String> {
+    let runs =
+        || row.runs.iter().filter(|run| component.manifests.iter().any(|manifest| manifest.object == run.object));
+    let has_succeeded = is_over(component, &row.runs) && runs().all(|run| run.state == RunState::Succeeded);
+    let run = runs().next().filter(|_| has_succeeded)?;
+    Some(if run.is_elsewhere() { format!("completed in {}", run.elsewhere) } else { "completed".into() })
+}
+
+/// Why a component of a silent cluster is not replaced yet, and what a user can do about it.
+fn why_not_replaced(facts: &Facts<'_>, row: &Row, component: &str) -> Option<String> {
+    let (placement, spec, cluster) = (facts.placement?, &facts.application.spec, &row.cluster_name);
+    let policy = FailoverPolicy::of(&spec.policies).or(facts.failover_defaults);
+    let policies = Policies::read(&spec.policies).unwrap_or_default();
+    let waits = waits((&policy, &policies), &facts.revision?.1.components, &placement.failover, &row.cluster);
+    if let Some(wait) = waits.get(component) {
+        return Some(format!(
+            "{component} waits for this cluster, because {}",
+            wait.words(&placement.application, cluster)
+        ));
+    }
+    if !placement.failover.queued.is_empty() {
+        return Some("more stand-ins start when those before them are ready".into());
+    }
+    let spread = policies.spread(component).1;
+    let is_part = spread == Spread::Divided && row.components.get(component)?.replicas > Some(0);
+    let has_begun = placement.unplaced.contains_key(component)
+        || placement.stand_ins.iter().any(|known| known.lost == row.cluster && known.component == component);
+    let is_ahead = (is_part || spread == Spread::Single) && !has_begun && spec.other_scheduler().is_none();
+    let countdown = facts.countdowns.get(&row.cluster).filter(|_| is_ahead)?;
+    Some(format!("{component} {}", countdown.words(&policy, !is_part, &placement.application, cluster)))
 }
 
 fn judge(
@@ -204,6 +234,7 @@ fn words(reported: Option<&ComponentReport>, share: &Share, objects: &[&ObjectRe
         true => objects.iter().find(said).map(|object| named(&object.reason, &object.message)),
     };
     match (ready, detail.filter(|_| !reported.healthy)) {
+        (Some(ready), Some(detail)) if detail.split([',', ';']).next() == Some(&ready) => detail,
         (Some(ready), Some(detail)) => format!("{ready}; {detail}"),
         (Some(words), None) | (None, Some(words)) => words,
         (None, None) => reported.message.clone(),

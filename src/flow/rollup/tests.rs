@@ -144,6 +144,7 @@ impl Scene {
                 placement: self.placement.as_ref(),
                 reports: &self.reports,
                 clusters: &self.clusters,
+                countdowns: &BTreeMap::new(),
                 faults: &self.faults,
                 plugin: None,
                 class: None,

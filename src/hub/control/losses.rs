@@ -1,11 +1,13 @@
 //! Losses: what the controller knows about lost clusters, as inputs of [`crate::flow::failover`], and the events about its
 //! decisions.
 
+use std::collections::BTreeMap;
+
 use super::{Controller, index::StoredApplication};
 use crate::{
     flow::{
         eligibility::policies::is_evicted,
-        failover::{ClusterState, Evidence, assess, fence, off_statement},
+        failover::{ClusterState, Evidence, assess, countdown::Countdown, fence, off_statement},
         rollup,
         schedule::Problem,
     },
@@ -38,6 +40,15 @@ impl Controller {
             problem.lost.iter().all(|(cluster, loss)| !loss.is_silent() || self.is_drilled(cluster));
         problem.failover.preferred = self.stand_ins.of_namespace(&application.metadata.namespace, problem.lost.keys());
         problem
+    }
+
+    /// For the clusters of a placement that are not ready.
+    pub(super) fn countdowns(&self, now: Now, placement: Option<&Placement>) -> BTreeMap<Uid, Countdown> {
+        let countdown = |cluster: &Uid| {
+            self.outages.get(cluster)?.as_ref()?;
+            Some((cluster.clone(), Countdown::of(&self.watched(now, &self.index.clusters.get(cluster)?.view)?)))
+        };
+        placement.into_iter().flat_map(|placement| &placement.rows).filter_map(|row| countdown(&row.cluster)).collect()
     }
 
     /// Whether the facts that the agent of a cluster sent last do not announce fencing.

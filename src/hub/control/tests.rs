@@ -11,6 +11,7 @@ mod failover_brake;
 mod failover_pace;
 mod failover_policy;
 mod failover_requests;
+mod failover_status;
 mod fencing;
 mod figures;
 mod hearing;

@@ -108,6 +108,7 @@ impl Controller {
                 placement,
                 reports: &self.index.reports_of(uid),
                 clusters: &self.outages,
+                countdowns: &self.countdowns(now, placement),
                 faults: self.render_faults.get(uid).map(|known| known.faults.as_slice()).unwrap_or_default(),
                 plugin: self.plugins.failure(uid),
                 class: self.index.classes.missing(&stored.view.spec.policies),

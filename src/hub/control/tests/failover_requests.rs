@@ -70,7 +70,7 @@ pub fn runs_elsewhere(world: &mut World, cluster: &str, application: &Uid) -> Ve
     world.agent(cluster).works[application].runs.iter().map(|run| run.elsewhere.clone()).collect()
 }
 
-fn finish_job(world: &mut World, cluster: &str, application: &Uid) {
+pub fn finish_job(world: &mut World, cluster: &str, application: &Uid) {
     let job =
         world.controller.index.newest(application).expect("a revision").revision.components[1].manifests[0].clone();
     let (content, state) = (job.run.expect("a run"), RunState::Succeeded);
