@@ -96,7 +96,7 @@ fn print_list(clusters: &[Cluster], incidents: &[Listed<'_>]) {
     println!("\nIn total: {}, {}", counted(losses, "failover"), counted(false_alarms, "false alarm"));
 }
 
-/// One line for each step, with the time since the beginning.
+/// One line for each step, with the time since the beginning; then the Applications that stayed.
 pub fn print_time_line(cluster: &str, incident: &Incident) {
     println!("\nTime line of {cluster}, from {}:", incident.began);
     let line = |IncidentStep { at, reason, message }: &IncidentStep| {
@@ -105,5 +105,9 @@ pub fn print_time_line(cluster: &str, incident: &Incident) {
     print_lines(incident.steps.iter().map(line).collect());
     if incident.steps_omitted > 0 {
         println!("  ({} in the middle omitted)", counted(incident.steps_omitted, "step"));
+    }
+    if !incident.staying.is_empty() {
+        println!("\nApplications that were not replaced:");
+        print_lines(incident.staying.iter().map(|(why, names)| vec![format!("  {why}:"), names.clone()]).collect());
     }
 }

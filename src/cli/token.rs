@@ -218,7 +218,11 @@ mod tests {
     fn times_to_live_are_numbers_with_a_unit() {
         assert_eq!(parse_duration("90s"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("7d"), Ok(Duration::from_secs(7 * 86_400)));
-        for bad in ["", "h", "1", "-1h", "1.5h", "0s", "2y", "99999999999999999999d", "400d", "1ä"] {
+        assert_eq!(parse_duration("1h30m"), Ok(Duration::from_secs(5400)));
+        assert!(parse_duration(&"9".repeat(10_000)).is_err_and(|why| why.len() < 200));
+        for bad in
+            ["", "1h30", "30m1h", "1h1h", "h", "1", "-1h", "1.5h", "0s", "2y", "99999999999999999999d", "400d", "1ä"]
+        {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }

@@ -1,5 +1,7 @@
 //! The record of what happened when a cluster was lost: `status.failovers` of a Cluster.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::Timestamp;
@@ -50,6 +52,12 @@ pub struct Incident {
     /// The highest number of stand-in replicas, and the highest number that was ready as a whole.
     pub stand_ins: u32,
     pub stand_ins_ready: u32,
+    /// By reason: the first Applications that were not replaced, as of the last moment in which the cluster was lost.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub staying: BTreeMap<String, String>,
+    /// The first requests of users; each is one step of the time line.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<String>,
     /// The silence that is not graded yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ungraded: Option<Silence>,

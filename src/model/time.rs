@@ -4,6 +4,8 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use super::text::cut;
+
 /// Wall-clock time with the second resolution of Kubernetes objects where serialised (RFC 3339, UTC).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub jiff::Timestamp);
@@ -39,21 +41,26 @@ impl Timestamp {
     }
 }
 
-/// A time between one second and one year, as users write it: `90s`, `30m`, `1h`, `7d`. The error is for them.
+/// Of a text that an error quotes.
+const QUOTED_BYTES_MAX: usize = 32;
+
+/// A time between one second and one year, as users write it: `90s`, `30m`, `1h30m`, `7d`. The error is for them.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let error = || format!("{text:?} is not a time; write a number with s, m, h or d, e.g. 30m or 1h");
-    let unit = text.chars().last().ok_or_else(error)?;
-    let seconds = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 86_400,
-        _ => return Err(error()),
-    };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| error())?;
-    match number.checked_mul(seconds) {
-        Some(seconds @ 1..=31_536_000) => Ok(Duration::from_secs(seconds)),
-        Some(_) | None => Err(format!("{text:?} is not between one second and one year")),
+    let quoted = || cut(text.to_owned(), QUOTED_BYTES_MAX);
+    let (mut rest, mut seconds) = (text, 0_u64);
+    for (unit, factor) in [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)] {
+        if let Some((number, after)) = rest.split_once(unit)
+            && let Ok(number) = number.parse::<u64>()
+        {
+            (rest, seconds) = (after, seconds.saturating_add(number.saturating_mul(factor)));
+        }
+    }
+    match seconds {
+        _ if text.is_empty() || !rest.is_empty() => {
+            Err(format!("{:?} is not a time; write whole numbers with d, h, m or s, e.g. 90s or 1h30m", quoted()))
+        }
+        1..=31_536_000 => Ok(Duration::from_secs(seconds)),
+        _ => Err(format!("{:?} is not between one second and one year", quoted())),
     }
 }
 

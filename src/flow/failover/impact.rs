@@ -5,9 +5,16 @@ use std::{
     sync::Arc,
 };
 
+use super::waits;
 use crate::{
-    model::{Placement, Report, Uid},
+    eligibility::policies::{Policies, Spread},
+    model::{
+        Application, Placement, Report, Uid,
+        failover::{FailoverPolicy, FailoverRequest},
+        revision::RenderedComponent,
+    },
     observe::Reported,
+    runs::is_over,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -23,8 +30,12 @@ pub struct Impact {
     pub stand_ins_ready: u32,
     /// Names of the clusters that run them.
     pub targets: BTreeSet<String>,
-    /// Names of Applications with a component that runs in no other cluster, or whose replacement does not fit.
-    pub waiting: Vec<String>,
+    /// Applications with a component that runs in no other cluster, or whose replacement does not fit.
+    pub waiting: u32,
+    /// By reason: names of the Applications with a component that is not replaced.
+    pub staying: BTreeMap<&'static str, Vec<String>>,
+    /// One sentence for each accepted `hanse failover APP`.
+    pub requests: Vec<String>,
 }
 
 impl Impact {
@@ -51,7 +62,39 @@ impl Impact {
         let runs_elsewhere =
             |name| placement.rows.iter().any(|other| other.cluster != *lost && other.components.contains_key(name));
         if row.components.keys().any(|name| placement.unplaced.contains_key(name) || !runs_elsewhere(name)) {
-            self.waiting.push(placement.application.to_string());
+            self.waiting += 1;
+        }
+    }
+
+    /// Adds why an Application stays in the cluster, and the user who requested that it does not. `defaults` are the fleet's.
+    pub fn explain(
+        &mut self,
+        lost: &Uid,
+        placement: &Placement,
+        (application, components): (&Application, &[RenderedComponent]),
+        defaults: &FailoverPolicy,
+    ) {
+        if placement.failover.requested.contains(lost) {
+            let author = application.metadata.annotations.get(FailoverRequest::Failover.annotations().1);
+            let author = author.map_or("a user", String::as_str);
+            self.requests.push(format!("{author} requested the failover of {}", placement.application));
+        }
+        let Some(row) = placement.rows.iter().find(|row| row.cluster == *lost) else { return };
+        let policy = FailoverPolicy::of(&application.spec.policies).or(defaults);
+        let policies = Policies::read(&application.spec.policies).unwrap_or_default();
+        let waits = waits((&policy, &policies), components, &placement.failover, lost);
+        let stand_ins = || placement.stand_ins.iter().filter(|known| known.lost == *lost);
+        let why = |name: &String| match waits.get(name.as_str()) {
+            _ if application.spec.other_scheduler().is_some() => Some("another scheduler"),
+            None if placement.unplaced.contains_key(name) => Some("fits in no other cluster"),
+            _ if stand_ins().any(|known| known.component == *name) => None,
+            Some(wait) => Some(wait.heading()),
+            None if policies.spread(name).1 == Spread::Single => Some("not due yet"),
+            None => (policy.after.is_some() && stand_ins().next().is_none()).then_some("not due yet"),
+        };
+        let mut here = components.iter().filter(|it| row.components.contains_key(&it.name) && !is_over(it, &row.runs));
+        if let Some(why) = here.find_map(|component| why(&component.name)) {
+            self.staying.entry(why).or_default().push(placement.application.to_string());
         }
     }
 }

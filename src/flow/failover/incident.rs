@@ -7,6 +7,7 @@ use super::{
     cluster::{FailoverPhase, Verdict, Watched},
     grade::grade,
     impact::Impact,
+    is_said_off,
     times::{GRADE_GRACES, patience_ms, probation_ms},
 };
 use crate::model::{
@@ -15,9 +16,11 @@ use crate::model::{
     time::human_duration,
 };
 
-/// The record is part of the Cluster: at most about 100 KiB.
+/// The record is part of the Cluster: at most about 200 KiB.
 const INCIDENTS_MAX: usize = 8;
 const STEPS_MAX: usize = 24;
+const REQUESTS_MAX: usize = 12;
+const REQUESTED: &str = "FailoverRequested";
 const MESSAGE_BYTES_MAX: usize = 512;
 /// Steps of one reason within this time are one line: a thousand Applications are not placed in one moment.
 const MERGE_MS: u64 = 5_000;
@@ -58,6 +61,12 @@ pub fn record(
     let grade_in_ms = draft.note_grade(uptimes);
     if before != verdict.phase {
         draft.note_phase(before, verdict);
+    }
+    if verdict.phase == Some(Lost) {
+        draft.note_requests(before != Some(Lost));
+        let staying =
+            draft.impact.staying.iter().map(|(why, names)| (why.to_string(), cut(named(names), MESSAGE_BYTES_MAX)));
+        draft.incident.staying = staying.collect();
     }
     draft.note_stand_ins();
     if matches!(verdict.phase, None | Some(Returned)) && draft.impact.stand_ins == 0 {
@@ -131,6 +140,21 @@ impl Draft<'_> {
         }
     }
 
+    /// `has_just_failed_over`: the step of that names the user of a request for the cluster already.
+    fn note_requests(&mut self, has_just_failed_over: bool) {
+        let state = if is_said_off(self.watched.cluster) { "off" } else { "lost" };
+        let for_cluster = self.watched.requested_by().map(|user| format!("{user} said that the cluster is {state}"));
+        for request in for_cluster.into_iter().chain(std::mem::take(&mut self.impact.requests)) {
+            let request = cut(request, MESSAGE_BYTES_MAX);
+            if self.incident.requests.len() < REQUESTS_MAX && !self.incident.requests.contains(&request) {
+                self.incident.requests.push(request.clone());
+                if !has_just_failed_over {
+                    self.step(false, REQUESTED, request);
+                }
+            }
+        }
+    }
+
     fn note_stand_ins(&mut self) {
         let Impact { stand_ins, stand_ins_ready, replaced, .. } = self.impact;
         let replicas = counted(stand_ins, "replica");
@@ -139,8 +163,9 @@ impl Draft<'_> {
             let targets = named(&Vec::from_iter(self.impact.targets.iter().cloned()));
             let applications = counted(self.incident.applications.max(replaced), "Application");
             let mut message = format!("{replicas} in {targets}, for {replaced} of {applications}");
-            if !self.impact.waiting.is_empty() {
-                message += &format!("; waiting: {}", named(&self.impact.waiting));
+            let staying: Vec<String> = self.impact.staying.values().flatten().cloned().collect();
+            if !staying.is_empty() {
+                message += &format!("; waiting: {}", named(&staying));
             }
             self.step(false, "StandInsPlaced", message);
         }
@@ -187,7 +212,7 @@ impl Draft<'_> {
 
     fn step(&mut self, is_warning: bool, reason: &'static str, message: String) {
         let (at, message, steps) = (self.watched.now, cut(message, MESSAGE_BYTES_MAX), &mut self.incident.steps);
-        steps.pop_if(|last| last.reason == reason && at.millis_since(last.at) < MERGE_MS);
+        steps.pop_if(|last| last.reason == reason && reason != REQUESTED && at.millis_since(last.at) < MERGE_MS);
         if steps.len() >= STEPS_MAX {
             steps.remove(STEPS_MAX / 2);
             self.incident.steps_omitted += 1;

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     eligibility::Fleet,
+    kinds::cluster::FAILOVER_ANNOTATION,
     model::{
         Application, Cluster, Placement, Timestamp, Uid,
         cluster::READY,
@@ -59,6 +60,11 @@ pub(super) type Clusters<'p> = BTreeMap<&'p Uid, ClusterState>;
 pub fn off_statement(cluster: &Cluster) -> Option<String> {
     let ready = cluster.status.conditions.get(READY).filter(|ready| ready.status == Truth::Unknown)?;
     Some(format!("off, silent since {}", ready.last_transition_time))
+}
+
+/// Whether a user has made the [`off_statement`] for this silence.
+pub fn is_said_off(cluster: &Cluster) -> bool {
+    off_statement(cluster).is_some_and(|off| cluster.metadata.annotations.get(FAILOVER_ANNOTATION) == Some(&off))
 }
 
 /// Sets [`Problem::lost`] and [`Problem::failover`], and answers new requests of users. A cluster that is back matters only to

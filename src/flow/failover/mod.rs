@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    losses::{ClusterState, Evidence, assess, off_statement},
+    losses::{ClusterState, Evidence, assess, is_said_off, off_statement},
     waits::{Wait, owner_of_data, waits},
 };
 pub(crate) use self::{observe::observed, waits::may_run_twice};

@@ -36,6 +36,20 @@ pub enum Wait {
 }
 
 impl Wait {
+    /// The reason in a few words, as the heading of a list of Applications.
+    pub fn heading(self) -> &'static str {
+        match self {
+            Self::Never => "mode Never",
+            Self::NoOtherCluster => "no other cluster selected",
+            Self::Fenced => "fenced",
+            Self::Data => "data",
+            Self::RunsOnce => "Job or CronJob",
+            Self::DaemonSet => "DaemonSet",
+            Self::Observed => "mode Observe",
+            Self::MovedRecently => "failed over a short time ago",
+        }
+    }
+
     /// The reason as a clause, with the command that ends the wait.
     pub fn words(self, application: &ObjectName, cluster: &str) -> String {
         let failover = command("failover", application);

@@ -60,7 +60,7 @@ impl Controller {
             false_alarms: status.failovers.false_alarms.total,
             stand_ins: impact.stand_ins.into(),
             stand_ins_ready: impact.stand_ins_ready.into(),
-            applications_waiting: if phase == Some(FailoverPhase::Lost) { impact.waiting.len() as u64 } else { 0 },
+            applications_waiting: if phase == Some(FailoverPhase::Lost) { impact.waiting.into() } else { 0 },
             certificate_expiry: status.certificate.as_ref().and_then(|known| known.not_after).unwrap_or_default(),
             ..ClusterFigures::default()
         }

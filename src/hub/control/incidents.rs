@@ -128,8 +128,16 @@ impl Controller {
             }
         }
         for application in applications {
-            if let Some(placement) = self.index.placement(application) {
-                impact.add(cluster, &placement, &self.index.reports_of(application));
+            let Some(placement) = self.index.placement(application) else { continue };
+            impact.add(cluster, &placement, &self.index.reports_of(application));
+            if let Some((stored, newest)) = self.index.applications.get(application).zip(self.index.newest(application))
+            {
+                impact.explain(
+                    cluster,
+                    &placement,
+                    (&stored.view, &newest.revision.components),
+                    &self.index.failover_defaults,
+                );
             }
         }
         impact

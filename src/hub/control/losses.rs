@@ -7,7 +7,7 @@ use super::{Controller, index::StoredApplication};
 use crate::{
     flow::{
         eligibility::policies::is_evicted,
-        failover::{ClusterState, Evidence, assess, countdown::Countdown, fence, off_statement},
+        failover::{ClusterState, Evidence, assess, countdown::Countdown, fence, is_said_off},
         rollup,
         schedule::Problem,
     },
@@ -89,8 +89,7 @@ impl Controller {
     fn off_by(&self, cluster: &Uid) -> Option<String> {
         let view = &self.index.clusters.get(cluster)?.view;
         let annotation = |key: &str| view.metadata.annotations.get(key);
-        let is_off =
-            *annotation(FAILOVER_ANNOTATION)? == off_statement(view)? && !self.members.get(cluster)?.is_heard();
+        let is_off = is_said_off(view) && !self.members.get(cluster)?.is_heard();
         (is_off && !self.is_drilled(cluster))
             .then(|| annotation(FAILOVER_AUTHOR_ANNOTATION).map_or("a user", String::as_str).to_owned())
     }

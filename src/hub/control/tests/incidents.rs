@@ -2,7 +2,11 @@
 
 use serde_json::json;
 
-use super::world::{World, divided};
+use super::{
+    failover_policy::divided_with,
+    failover_requests::request,
+    world::{World, divided},
+};
 use crate::{
     flow::failover::grade::uptimes,
     hub::control::{Event, FromAgent},
@@ -13,6 +17,7 @@ use crate::{
     model::{
         Cluster,
         cluster::{FAILED_OVER, Facts},
+        failover::FailoverRequest,
         incident::{FailoverHistory, Grade},
     },
 };
@@ -210,4 +215,31 @@ fn a_cluster_that_is_back_counts_as_heard_for_the_brake() {
     world.agent("us").up = false;
     world.pass(MINUTE);
     assert_eq!(reasons(&world, "us")[..2], ["ClusterSilent", "FailedOver"]);
+}
+
+#[test]
+fn the_record_names_the_applications_that_stay_and_later_requests() {
+    let mut world = world();
+    world.apply("never", 3, divided_with(json!({"mode": "Never"})));
+    world.apply("observed", 3, divided_with(json!({"mode": "Observe"})));
+    world.apply("late", 3, divided_with(json!({"after": "1h30m"})));
+    world.apply("named", 1, json!([{"name": "t", "type": "topology", "properties": {"clusters": ["eu", "us"]}}]));
+    world.settle();
+    pass_with_eu(&mut world, false, MINUTE);
+    let expected = json!({"mode Never": "default/never", "mode Observe": "default/observed",
+        "not due yet": "default/late", "no other cluster selected": "default/named"});
+    assert_eq!(json!(history(&world).incidents[0].staying), expected);
+    world.edit(&CLUSTER, "", "eu", |cluster| {
+        cluster["metadata"]["annotations"] = json!({FAILOVER_ANNOTATION: "true", FAILOVER_AUTHOR_ANNOTATION: "alice"});
+    });
+    request(&mut world, "late", FailoverRequest::Failover).expect("accepted");
+    world.restart();
+    world.pass(MINUTE);
+    let incident = history(&world).incidents.remove(0);
+    let requests = incident.steps.iter().filter(|step| step.reason == "FailoverRequested").map(|step| &step.message);
+    assert_eq!(
+        Vec::from_iter(requests),
+        ["alice said that the cluster is lost", "a user requested the failover of default/late"]
+    );
+    assert_eq!(incident.staying.get("not due yet"), None);
 }
