@@ -71,6 +71,10 @@ impl Deployed {
         self.replicas[replica].take().expect("the replica runs").kill();
     }
 
+    pub fn log(&self, replica: usize) -> String {
+        std::fs::read_to_string(self.directory.join(format!("agent-{replica}.log"))).unwrap_or_default()
+    }
+
     /// Of the replicas that were started.
     pub fn process_ids(&self) -> impl Iterator<Item = u32> {
         self.replicas.iter().flatten().map(Process::id)
@@ -101,9 +105,8 @@ impl Deployed {
     #[track_caller]
     pub fn wait_until_both_are_heard(&self, member: &Member) {
         let other = 1 - self.acting(member);
-        let log = self.directory.join(format!("agent-{other}.log"));
         wait::until("heartbeats of the other replica", SOON, || {
-            let log = std::fs::read_to_string(&log).unwrap_or_default();
+            let log = self.log(other);
             if log.contains("giving heartbeats") { Ok(()) } else { Err(log) }
         });
     }

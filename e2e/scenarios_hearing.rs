@@ -112,6 +112,8 @@ fn a_cluster_stays_ready_without_its_acting_agent_and_is_degraded_without_its_ap
     });
     assert_eq!(works(), placed, "nothing moves for an outage of the API server");
     assert!(agent.run(), "both processes outlive the API server");
+    let log = agent.log(1 - lost);
+    assert!(log.contains("the API server does not answer") && !log.contains("failed with error"), "{log}");
 
     member.start();
     let since = Instant::now();

@@ -116,8 +116,8 @@ async fn watch(admin: &Admin, name: &str, until: Option<Instant>) -> anyhow::Res
         stuck = if drained["reason"] == "FitsNowhereElse" { stuck + 1 } else { 0 };
         if stuck >= STUCK_MAX {
             println!(
-                "the remaining workloads fit in no other cluster now; they leave when there is room. `hanse undrain {name}` \
-                 cancels the drain"
+                "the remaining workloads leave when their policies select another cluster that has room. \
+                 `hanse undrain {name}` cancels the drain"
             );
             return Ok(ExitCode::FAILURE);
         }

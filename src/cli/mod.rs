@@ -120,6 +120,8 @@ pub fn definition() -> clap::Command {
 
 /// Results go to stdout, the log to stderr.
 fn log_to_stderr(default: &str) {
+    // The Kubernetes client logs each failed request without its address. Its callers report the failure, with the cause.
+    let default = format!("{default},kube_client::client::builder=off");
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
     let colours = std::io::stderr().is_terminal();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_target(false).with_ansi(colours);

@@ -132,13 +132,14 @@ pub fn drill(told: &Drill) -> String {
     }
     let total = &told.total;
     notes.push(format!(
-        "lost: {}\n{} of {} replicas of {} applications would run elsewhere, {} nowhere; {} healthy ones would move\n{} \
-         applications would lack something, {} would be down",
+        "lost: {}\n{} of {} replicas of {} applications would run elsewhere, {} nowhere, {} need no replacement; {} \
+         healthy ones would move\n{} applications would lack something, {} would be down",
         told.lost.join(", "),
         total.replaced,
         total.lost,
         total.applications,
         total.unplaced,
+        total.lost.saturating_sub(total.replaced + total.unplaced),
         total.moved,
         total.short,
         total.down
@@ -163,4 +164,17 @@ fn lines<const N: usize>(header: [&str; N]) -> Table {
     // On a terminal, long sentences are wrapped inside of their column.
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_header(header);
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flow::whatif::drill::Total;
+
+    #[test]
+    fn the_sum_of_a_drill_accounts_for_every_lost_replica() {
+        let total = Total { applications: 3, lost: 7, replaced: 4, unplaced: 1, ..Total::default() };
+        let text = drill(&Drill { total, ..Drill::default() });
+        assert!(text.contains("4 of 7 replicas of 3 applications would run elsewhere, 1 nowhere, 2 need no"), "{text}");
+    }
 }

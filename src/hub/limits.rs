@@ -27,6 +27,8 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// How deeply arrays and objects may be nested, in a request body and in what a patch makes. JSON is read down to 127
 /// levels here and by some clients, and the hub wraps objects in lists and records of its own.
 pub const DEPTH_MAX: usize = 100;
+/// The same for a body in YAML. At 100 levels its parser overflows the stack of a thread in a debug build.
+pub const YAML_DEPTH_MAX: usize = 64;
 /// Operations of one JSON patch.
 pub const PATCH_OPERATIONS_MAX: usize = 10_000;
 /// What all `copy` and `move` operations of one JSON patch may carry together.

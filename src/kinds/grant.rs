@@ -10,6 +10,7 @@ use super::{
 };
 use crate::model::{
     FieldError, Grant, GroupVersionKind,
+    grant::is_cluster_scoped,
     object::FieldErrorKind::{Forbidden, Invalid},
 };
 
@@ -86,6 +87,8 @@ fn without_effect(object: &Value, _: Option<&Value>) -> Vec<FieldError> {
         }
         if granted.group.is_empty() && granted.kind == "Namespace" {
             invalid("kind", "list the names of the namespaces in spec.targetNamespaces instead");
+        } else if granted.group.is_empty() && !is_cluster_scoped("", &granted.kind) {
+            invalid("group", "the core group has no such cluster-scoped kind; name its group, such as storage.k8s.io");
         }
     }
     for (index, _) in grant.target_namespaces.iter().enumerate().filter(|(_, name)| is_system_namespace(name)) {
@@ -107,12 +110,20 @@ mod tests {
             {"group": "storage.k8s.io", "kind": "StorageClass"},
             {"group": "storage.k8s.io/v1", "kind": "storageclasses"},
             {"kind": "Namespace"},
+            {"kind": "StorageClass"},
+            {"kind": "PersistentVolume"},
         ]);
         let grant = json!({"spec": {"kinds": kinds, "targetNamespaces": ["metrics", "hanse-system"]}});
         let paths: Vec<String> = without_effect(&grant, None).into_iter().map(|fault| fault.path).collect();
         assert_eq!(
             paths,
-            ["spec.kinds[1].group", "spec.kinds[1].kind", "spec.kinds[2].kind", "spec.targetNamespaces[1]"]
+            [
+                "spec.kinds[1].group",
+                "spec.kinds[1].kind",
+                "spec.kinds[2].kind",
+                "spec.kinds[3].group",
+                "spec.targetNamespaces[1]"
+            ]
         );
     }
 }

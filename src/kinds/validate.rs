@@ -106,8 +106,15 @@ fn check(schema: &Schema, value: &Value, path: Path<'_>, faults: &mut Faults) {
             check_bounds(schema, value, path, faults);
         }
         (Shape::Number, Value::Number(_)) => check_bounds(schema, value, path, faults),
+        (Shape::String, _) if !schema.choices.is_empty() => {
+            faults.add(path, TypeInvalid, format!("{}: must be one of {}", excerpt(value), choices(schema)));
+        }
         (shape, _) => faults.add(path, TypeInvalid, format!("{}: must be {}", excerpt(value), shape.in_words())),
     }
+}
+
+fn choices(schema: &Schema) -> String {
+    schema.choices.iter().map(|choice| format!("{choice:?}")).collect::<Vec<_>>().join(", ")
 }
 
 fn check_fields(object: &Object, fields: &Map<String, Value>, path: Path<'_>, faults: &mut Faults) {
@@ -128,8 +135,7 @@ fn check_fields(object: &Object, fields: &Map<String, Value>, path: Path<'_>, fa
 fn check_text(schema: &Schema, text: &str, path: Path<'_>, faults: &mut Faults) {
     check_length(schema, text.chars().count(), "characters", path, faults);
     if !schema.choices.is_empty() && !schema.choices.iter().any(|choice| choice == text) {
-        let choices = schema.choices.iter().map(|choice| format!("{choice:?}")).collect::<Vec<_>>().join(", ");
-        faults.add(path, NotSupported, format!("{}: supported values: {choices}", excerpt_text(text)));
+        faults.add(path, NotSupported, format!("{}: supported values: {}", excerpt_text(text), choices(schema)));
     }
     if let Some(format) = schema.format
         && let Err(detail) = format.check(text)

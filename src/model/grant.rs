@@ -5,6 +5,21 @@ use serde_json::Value;
 
 use super::GroupVersionKind;
 
+/// Kinds of Kubernetes 1.37 and older without a namespace; all kinds of a group if none is named.
+const CLUSTER_SCOPED: &[(&str, &[&str])] = &[
+    ("", &["ComponentStatus", "Node", "PersistentVolume"]),
+    ("admissionregistration.k8s.io", &[]),
+    ("apiextensions.k8s.io", &[]),
+    ("apiregistration.k8s.io", &[]),
+    ("certificates.k8s.io", &["CertificateSigningRequest", "ClusterTrustBundle"]),
+    ("flowcontrol.apiserver.k8s.io", &[]),
+    ("networking.k8s.io", &["IPAddress", "IngressClass", "ServiceCIDR"]),
+    ("node.k8s.io", &[]),
+    ("resource.k8s.io", &["DeviceClass", "DeviceTaintRule", "ResourceSlice"]),
+    ("scheduling.k8s.io", &["PriorityClass"]),
+    ("storage.k8s.io", &["CSIDriver", "CSINode", "StorageClass", "VolumeAttachment", "VolumeAttributesClass"]),
+];
+
 /// The `spec` of a ClusterGrant. Grants only add: an Application may contain what any grant for its namespace permits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -44,4 +59,9 @@ impl Grant {
     pub fn permits_namespace(&self, namespace: &str) -> bool {
         self.target_namespaces.iter().any(|granted| granted == namespace)
     }
+}
+
+/// Whether a kind of Kubernetes itself has no namespace, apart from Namespace and the RBAC kinds.
+pub fn is_cluster_scoped(group: &str, kind: &str) -> bool {
+    CLUSTER_SCOPED.iter().any(|(known, kinds)| *known == group && (kinds.is_empty() || kinds.contains(&kind)))
 }

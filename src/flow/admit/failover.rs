@@ -34,7 +34,8 @@ pub fn check(application: &Application, failover: &Properties<'_>) {
     failover.allow_only(&["after", "failback", "fencedComponents", "fencing", "mode", "survive"]);
     failover.choice("failback", &["Automatic", "Manual"]);
     failover.choice("mode", &["Automatic", "Never", "Observe"]);
-    if let Some(survive) = failover.properties("survive") {
+    let survive = failover.typed("survive", "{any: cluster} or {any: region}", Value::as_object);
+    if let Some(survive) = survive.and_then(|_| failover.properties("survive")) {
         survive.allow_only(&["any"]);
         survive.require("any");
         survive.choice("any", &["cluster", "region"]);
@@ -101,7 +102,8 @@ fn check_values(failover: &Properties<'_>) {
             "may not be set with mode Never, under which nothing runs elsewhere after a loss: remove one of the two";
         failover.fault("survive", Invalid, detail);
     }
-    let after = failover.text("after").map(|after| parse_duration(after).map(|after| after.as_secs()));
+    let after = failover.typed("after", "a time such as 90s or 1h30m", Value::as_str);
+    let after = after.map(|after| parse_duration(after).map(|after| after.as_secs()));
     match after {
         Some(Err(why)) => failover.fault("after", Invalid, why),
         Some(Ok(seconds)) if seconds < LOST_SECONDS => {
@@ -169,5 +171,25 @@ mod tests {
         assert!(admit("default", json!({})).is_empty());
         assert!(admit("default", json!({"failover": {"after": "2m"}})).is_empty());
         assert_eq!(admit("other", json!({"failover": {"after": "3s"}})), ["metadata.name", "spec.failover.after"]);
+    }
+
+    #[test]
+    fn a_value_of_the_wrong_type_is_refused_with_the_valid_ones() {
+        for (field, valid) in [
+            ("mode", "Never"),
+            ("failback", "Manual"),
+            ("fencing", "Required"),
+            ("after", "90s"),
+            ("survive", "region"),
+        ] {
+            let application = json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": {
+                "components": [{"name": "web", "type": "worker", "properties": {"image": "web"}}],
+                "policies": [{"type": "failover", "properties": {field: false}}],
+            }});
+            let faults = crate::admit::admit(&application, None, &[]);
+            assert!(matches!(&faults[..], [fault] if fault.to_string().contains(valid)), "{faults:?}");
+        }
+        let faults = crate::kinds::FLEET_POLICY.schema.validate(&json!({"spec": {"failover": {"mode": false}}}), 9);
+        assert!(faults.iter().any(|fault| fault.to_string().contains("Never")), "{faults:?}");
     }
 }

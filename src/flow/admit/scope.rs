@@ -7,25 +7,10 @@ use serde_json::Value;
 
 use crate::{
     kinds::is_system_namespace,
-    model::{FieldError, Grant, GroupVersionKind, object::FieldErrorKind::Forbidden},
+    model::{FieldError, Grant, GroupVersionKind, grant::is_cluster_scoped, object::FieldErrorKind::Forbidden},
 };
 
 use super::shortened;
-
-/// Kinds of Kubernetes 1.37 and older without a namespace; all kinds of a group if none is named.
-const CLUSTER_SCOPED: &[(&str, &[&str])] = &[
-    ("", &["ComponentStatus", "Node", "PersistentVolume"]),
-    ("admissionregistration.k8s.io", &[]),
-    ("apiextensions.k8s.io", &[]),
-    ("apiregistration.k8s.io", &[]),
-    ("certificates.k8s.io", &["CertificateSigningRequest", "ClusterTrustBundle"]),
-    ("flowcontrol.apiserver.k8s.io", &[]),
-    ("networking.k8s.io", &["IPAddress", "IngressClass", "ServiceCIDR"]),
-    ("node.k8s.io", &[]),
-    ("resource.k8s.io", &["DeviceClass", "DeviceTaintRule", "ResourceSlice"]),
-    ("scheduling.k8s.io", &["PriorityClass"]),
-    ("storage.k8s.io", &["CSIDriver", "CSINode", "StorageClass", "VolumeAttachment", "VolumeAttributesClass"]),
-];
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
@@ -35,11 +20,7 @@ pub fn check(own: &str, grants: &[Grant], object: &Value, path: &str) -> Option<
     let GroupVersionKind { group, kind, .. } = &gvk;
     let granted = || grants.iter().filter(|grant| grant.applies_to(own));
     let forbidden = |field: &str, detail: String| Some(FieldError::new(format!("{path}{field}"), Forbidden, detail));
-    let is_cluster_scoped =
-        |(known, kinds): &(&str, &[&str])| known == group && (kinds.is_empty() || kinds.contains(&kind.as_str()));
-    if (group == RBAC || CLUSTER_SCOPED.iter().any(is_cluster_scoped))
-        && !granted().any(|grant| grant.permits_kind(&gvk))
-    {
+    if (group == RBAC || is_cluster_scoped(group, kind)) && !granted().any(|grant| grant.permits_kind(&gvk)) {
         let why = if group == RBAC { "gives permissions" } else { "belongs to the whole cluster" };
         let kind = shortened(kind);
         let detail = format!(

@@ -21,7 +21,8 @@ pub fn nearest_label<'a>(written: &str, known: impl IntoIterator<Item = &'a str>
     nearest(written, known.filter(|label| *label != written))
 }
 
-fn list(known: &[&str]) -> String {
+/// `"Automatic", "Never"`.
+pub fn list(known: &[&str]) -> String {
     known.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ")
 }
 

@@ -181,7 +181,8 @@ impl<'a> Properties<'a> {
 
     /// One of a few words.
     pub fn choice(&self, name: &str, words: &[&str]) -> Option<&'a str> {
-        let written = self.text(name)?;
+        self.get(name)?;
+        let written = self.typed(name, &format!("one of {}", known::list(words)), Value::as_str)?;
         if words.contains(&written) {
             return Some(written);
         }
@@ -249,7 +250,8 @@ impl<'a> Properties<'a> {
         }
     }
 
-    fn typed<T>(&self, name: &str, expected: &str, read: impl FnOnce(&'a Value) -> Option<T>) -> Option<T> {
+    /// The property as `read` takes it; otherwise a fault that says what was `expected`.
+    pub fn typed<T>(&self, name: &str, expected: &str, read: impl FnOnce(&'a Value) -> Option<T>) -> Option<T> {
         let value = self.get(name)?;
         let typed = read(value);
         if typed.is_none() {

@@ -132,6 +132,7 @@ pub fn decode(bytes: &[u8], encoding: Encoding) -> Result<Decoded> {
         Encoding::Yaml => {
             let options = serde_saphyr::options! {
                 duplicate_keys: serde_saphyr::DuplicateKeyPolicy::PassThrough,
+                budget: serde_saphyr::budget! { max_depth: limits::YAML_DEPTH_MAX },
             };
             let decoded = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |deserializer| {
                 strict::decode(deserializer, limits)
@@ -216,5 +217,19 @@ mod tests {
         let read = |text: &str, encoding| decode(text.as_bytes(), encoding).expect("a body");
         assert_eq!(read(yaml, Encoding::Yaml), read(json, Encoding::Json));
         assert_eq!(read(yaml, Encoding::Yaml).duplicates.len(), 1);
+    }
+
+    #[test]
+    fn json_may_be_nested_100_levels_deep_and_yaml_64() {
+        for levels in [64, 65, 100, 101] {
+            let flow = format!("{}1{}", r#"{"a": "#.repeat(levels), "}".repeat(levels));
+            let block: String = (0..levels).map(|level| " ".repeat(level) + "a:\n").collect();
+            for (body, encoding, most) in
+                [(&flow, Encoding::Json, 100), (&flow, Encoding::Yaml, 64), (&block, Encoding::Yaml, 64)]
+            {
+                let refusal = decode(body.as_bytes(), encoding).err().map(|refusal| refusal.message);
+                assert_eq!(refusal.is_some(), levels > most, "{refusal:?}");
+            }
+        }
     }
 }

@@ -68,7 +68,14 @@ async fn serve(api: &Arc<Api>, parts: &Parts, body: &mut Body, audit_id: &str) -
     let query = Query::of(&parts.uri)?;
     let route = path::parse(parts.uri.path());
     let Ok(Route::Resource(target)) = route else {
-        let verb = if [Method::GET, Method::HEAD].contains(&parts.method) { "get" } else { "post" };
+        let verb = match parts.method {
+            Method::GET | Method::HEAD => "get",
+            Method::POST => "post",
+            Method::PUT => "put",
+            Method::PATCH => "patch",
+            Method::DELETE => "delete",
+            _ => return Err(Refusal::method_unknown()),
+        };
         let attributes =
             Attributes { verb: verb.to_owned(), path: path_of(&route, parts.uri.path()), ..Attributes::default() };
         permit(&caller.subject, &attributes)?;

@@ -76,7 +76,7 @@ impl Controller {
             words.push(format!("{} being removed ({})", removing.len(), named(&removing)));
         }
         if !stuck.is_empty() {
-            words.push(format!("{} without capacity in another cluster ({})", stuck.len(), named(&stuck)));
+            words.push(format!("{} that cannot leave ({})", stuck.len(), named(&stuck)));
         }
         if !data.is_empty() {
             words.push(format!("their data stays in the cluster: {}", named(&data)));

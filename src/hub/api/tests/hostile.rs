@@ -219,6 +219,8 @@ async fn who_one_is_decides_what_one_may() {
         assert!(hub.send(person(&["hanse:monitoring"]), get(spelling)).await.bytes.ends_with(b"# EOF\n"));
     }
     hub.send(person(&["hanse:monitoring"]), get(APPS)).await.expect(403);
+    let delete = http::Request::delete("/metrics").body(Body::empty()).expect("request");
+    hub.send(person(&["hanse:monitoring"]), delete).await.refused(403, "Forbidden", "cannot delete path");
     for spelling in ["/replicas", "/replicas/", "//replicas", "/%72eplicas"] {
         hub.send(person(&[]), get(spelling)).await.refused(403, "Forbidden", "cannot get path");
         hub.send(person(&["hanse:viewers"]), get(spelling)).await.refused(404, "NotFound", "not find");

@@ -221,7 +221,7 @@ fn what_fits_nowhere_else_stays_and_is_named_and_leaves_when_there_is_room() {
     world.join("ap", 40);
     world.settle();
     assert_eq!(world.shares(&web), shares(&[("ap", 6), ("us", 3)]));
-    assert_eq!(drained(&world, "eu").1.split(':').next(), Some("1 application left"));
+    assert!(drained(&world, "eu").1.starts_with("1 application left: 1 that cannot leave (default/here"));
 }
 
 /// Four replicas in one cluster, and another where nothing becomes ready.
