@@ -34,6 +34,12 @@ pub enum Bug {
     BrakeIgnoresRegion,
     /// The brake ignores other failovers.
     BrakeIgnoresPause,
+    /// An Application fails over twice within an hour.
+    MovesTwice,
+    /// All pods of a failover start at once.
+    PaceIgnored,
+    /// A further loss does not double the wait for the return.
+    WaitNotDoubled,
     /// Replicas leave a cluster before their replacements are healthy.
     HealthIgnored,
     /// Removals are never too many for a confirmation.

@@ -1,4 +1,4 @@
-//! Random stories about rule 5: users move a fenced Application while links are cut and hubs and agents crash.
+//! Random stories about rule 5: users move a fenced Application while links are cut, agents pause, and hubs and agents crash.
 
 use serde_json::json;
 
@@ -50,7 +50,7 @@ fn home(world: &World) -> Option<At> {
 fn happen(world: &mut World) {
     let any = world.chance.between(0, 2) as At;
     let at = home(world).unwrap_or(any);
-    match world.chance.between(0, 10) {
+    match world.chance.between(0, 11) {
         0 | 1 => drop(world.edit_object(&CLUSTER, "", NAMES[at], |cluster| cluster["spec"]["drain"] = json!(true))),
         2 => put(world, Some(NAMES[any])),
         3 => put(world, None),
@@ -66,6 +66,7 @@ fn happen(world: &mut World) {
             let (key, value) = (FailoverRequest::Failback.annotations().0, world.now_ms().to_string());
             world.edit_object(&APPLICATION, "default", "db", |it| it["metadata"]["annotations"][key] = json!(value));
         }
+        9 => world.pause_agent(at),
         _ => heal(world),
     }
 }
@@ -88,6 +89,7 @@ fn heal(world: &mut World) {
     for (at, name) in NAMES.iter().enumerate() {
         world.set_cut(at, false, false);
         world.start_agent(at);
+        world.resume_agent(at);
         world.edit_object(&CLUSTER, "", name, |cluster| cluster["spec"]["drain"] = json!(false));
     }
 }

@@ -22,6 +22,8 @@ use crate::{
     },
 };
 
+mod limits;
+
 const SECOND: u64 = 1_000;
 const MINUTE: u64 = 60 * SECOND;
 const DAY: u64 = 24 * 60 * MINUTE;
@@ -43,10 +45,12 @@ enum Fault {
     RegionCutOff,
     /// A second cluster is cut off a minute after the first has failed over.
     InTurn,
+    /// The agent stands still with open connections, and continues later.
+    AgentPaused,
 }
 
 impl Fault {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Partition,
         Self::AgentLost,
         Self::ApiServerAway,
@@ -54,10 +58,11 @@ impl Fault {
         Self::MostCutOff,
         Self::RegionCutOff,
         Self::InTurn,
+        Self::AgentPaused,
     ];
 
     fn fails_over(self) -> bool {
-        matches!(self, Self::Partition | Self::AgentLost | Self::InTurn)
+        matches!(self, Self::Partition | Self::AgentLost | Self::InTurn | Self::AgentPaused)
     }
 }
 
@@ -179,6 +184,7 @@ impl Outage {
                 self.world.set_cut(LOST, true, both_ways);
             }
             Fault::AgentLost => self.world.crash_agent(LOST, true),
+            Fault::AgentPaused => self.world.pause_agent(LOST),
             Fault::ApiServerAway => self.world.set_unreachable(LOST, true),
             Fault::HubCutOff => self.set_cut(0..CLUSTERS.len(), true),
             Fault::MostCutOff => self.set_cut([LOST, 2, 3], true),
@@ -201,6 +207,7 @@ impl Outage {
         self.set_cut([LOST], false);
         self.world.set_unreachable(LOST, false);
         self.world.start_agent(LOST);
+        self.world.resume_agent(LOST);
         let (healed_ms, stand_ins) = (self.world.now_ms(), self.placed_elsewhere("total"));
         let stay_ms = healed_ms + 10 * MINUTE - self.lead_ms();
         let stay = |outage: &Self| match outage.placed_elsewhere("total") < stand_ins && outage.world.now_ms() < stay_ms
@@ -304,7 +311,7 @@ impl Outage {
 
     /// Rule 4: no other cluster has failed over.
     fn check_brake(&self) -> Result<(), String> {
-        for (name, _) in CLUSTERS.iter().skip(usize::from(self.fault.fails_over())) {
+        for (name, _) in CLUSTERS[..self.world.sites().len()].iter().skip(usize::from(self.fault.fails_over())) {
             let stored = self.world.object(&CLUSTER, "", name).unwrap_or_default();
             let cluster: Cluster = serde_json::from_value(stored).map_err(|error| error.to_string())?;
             if cluster.status.conditions.get(FAILED_OVER).is_some_and(|told| told.status == Truth::True) {

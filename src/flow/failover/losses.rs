@@ -15,6 +15,7 @@ use crate::{
         condition::Truth,
         failover::{Failback, FailoverPolicy, FailoverState},
     },
+    planted::{Bug, is_planted},
     schedule::{Loss, Problem},
 };
 
@@ -89,7 +90,7 @@ pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     let (mut lost, mut next_ms) = (BTreeMap::new(), None);
     let rest_ms = state
         .moved
-        .filter(|_| !state.moved_in_drill)
+        .filter(|_| !state.moved_in_drill && !is_planted(Bug::MovesTwice))
         .map_or(0, |moved| (REST_GRACES * evidence.grace_ms).saturating_sub(problem.now.millis_since(moved)));
     for (&cluster, known) in &clusters {
         let mut loss = None;

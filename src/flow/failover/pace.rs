@@ -10,6 +10,7 @@ use crate::{
     },
     model::{Placement, Report, Uid, placement::Share, revision::RenderedComponent},
     observe::Reported,
+    planted::{Bug, is_planted},
     schedule::{Problem, Solution},
 };
 
@@ -70,7 +71,7 @@ pub(crate) fn limit(fleet: &Fleet, problem: &Problem, solution: &mut Solution) {
             free = free.saturating_sub(allowed.saturating_add(others));
             cuts.extend((allowed < more(component)).then_some((component, allowed)));
         }
-        if cuts.is_empty() {
+        if cuts.is_empty() || is_planted(Bug::PaceIgnored) {
             continue;
         }
         if row.is_none() && cuts.len() == parts.len() + wholes.len() && cuts.iter().all(|(_, allowed)| *allowed == 0) {

@@ -1,6 +1,9 @@
 //! The times of a failover. All are multiples of the grace after which a cluster counts as silent, 10 s by default.
 
-use crate::model::{Timestamp, incident::FailoverHistory};
+use crate::{
+    model::{Timestamp, incident::FailoverHistory},
+    planted::{Bug, is_planted},
+};
 
 /// Silence after which single replicas are replaced: 30 s.
 pub const SHORT_GRACES: u64 = 3;
@@ -36,7 +39,8 @@ pub fn patience_ms(grace_ms: u64, history: &FailoverHistory, now: Timestamp) -> 
 /// How long a lost cluster has to be ready before it counts again. Each other loss in the day before the last one doubles it.
 pub fn probation_ms(grace_ms: u64, history: &FailoverHistory) -> u64 {
     let losses = history.losses.recent.last().map_or(0, |last| history.losses.within(DAY_GRACES * grace_ms, *last));
-    (HEALTHY_GRACES << losses.saturating_sub(1)).min(HEALTHY_GRACES_MAX) * grace_ms
+    let further = if is_planted(Bug::WaitNotDoubled) { 0 } else { losses.saturating_sub(1) };
+    (HEALTHY_GRACES << further).min(HEALTHY_GRACES_MAX) * grace_ms
 }
 
 #[cfg(test)]

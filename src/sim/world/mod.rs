@@ -444,6 +444,9 @@ impl World {
     }
 
     fn happen(&mut self, happening: Happening) {
+        if let Some(held) = self.held_by_agent(&happening) {
+            return held.push(happening);
+        }
         match happening {
             Happening::Leadership { process, leadership } => self.leadership(process, leadership),
             Happening::LeadAgain { process } => self.begin_turn(process),

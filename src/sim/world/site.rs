@@ -74,6 +74,8 @@ pub(super) struct Agent {
     /// The ledger is written in order.
     written_ms: u64,
     armed: Option<u64>,
+    /// While the process is paused: what it finds when it continues.
+    held: Option<Vec<Happening>>,
 }
 
 impl Site {
@@ -140,6 +142,7 @@ impl World {
             observed_ms: now_ms,
             written_ms: now_ms,
             armed: None,
+            held: None,
         });
         self.check.agent_started(now_ms, &self.sites[at]);
         self.trace.line(now_ms, format_args!("agent {} starts, life {life}", self.sites[at].name));
@@ -155,6 +158,38 @@ impl World {
         self.probe(at);
         let delay = self.chance.between(10, 300);
         self.after(delay, Happening::LinkTick { at, life });
+    }
+
+    /// Stops the process of an agent, as SIGSTOP does: its connections stay open, and its clocks go on.
+    pub fn pause_agent(&mut self, at: At) {
+        if let Some(agent) = &mut self.sites[at].agent {
+            agent.held.get_or_insert_default();
+            self.trace.line(self.now_ms, format_args!("agent {} is paused", self.sites[at].name));
+        }
+    }
+
+    /// Lets a paused agent continue.
+    pub fn resume_agent(&mut self, at: At) {
+        let held = self.sites[at].agent.as_mut().and_then(|agent| agent.held.take());
+        held.into_iter().flatten().for_each(|happening| self.after(0, happening));
+    }
+
+    /// Where a happening waits, if it is for an agent that is paused.
+    pub(super) fn held_by_agent(&mut self, happening: &Happening) -> Option<&mut Vec<Happening>> {
+        let at = match happening {
+            Happening::LinkTick { at, .. }
+            | Happening::Dial { at, .. }
+            | Happening::Undialled { at, .. }
+            | Happening::Sent { at, .. }
+            | Happening::Written { at, .. }
+            | Happening::Answered { at, .. }
+            | Happening::Live { at, .. }
+            | Happening::Capacity { at, .. }
+            | Happening::AgentTick { at, .. } => *at,
+            Happening::Pump { stream, up: false } => self.streams.get(stream)?.at(),
+            _ => return None,
+        };
+        self.sites[at].agent.as_mut()?.held.as_mut()
     }
 
     /// Sets the wall clock of an agent forward, or back.
