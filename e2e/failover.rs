@@ -97,8 +97,7 @@ fn a_partition_deletes_nothing_and_its_stand_ins_end(fleet: &mut Fleet) {
     let before = versions(&fleet.members[EU], NAMESPACE);
     let cut = Instant::now();
     fleet.cut(EU);
-    a_new_leader_continues_the_failover(fleet);
-    nothing_is_preempted_for_ten_minutes(fleet, cut);
+    a_new_leader_continues_the_failover(fleet, cut);
     fleet.wait_for_replicas("web", "to be whole outside eu", |web| web[US] + web[AP] == 12);
     sleep((20 * MINUTE).saturating_sub(cut.elapsed()));
 
@@ -114,13 +113,15 @@ fn a_partition_deletes_nothing_and_its_stand_ins_end(fleet: &mut Fleet) {
 }
 
 /// The leader is killed when eu has failed over, and half of its replicas of `web` still lack a place.
-fn a_new_leader_continues_the_failover(fleet: &mut Fleet) {
+fn a_new_leader_continues_the_failover(fleet: &mut Fleet, cut: Instant) {
     fleet.wait_for(EU, "FailedOver", "True");
     let begun = fleet.hub().condition("eu", "FailedOver");
     let leader = fleet.hub().leader();
     fleet.hubs[leader].kill_hub();
     fleet.hubs[leader].start_hub();
     fleet.wait_for_replicas("web", "to use the free capacity", |web| web[US] >= 5 && web[AP] >= 5);
+    // Only the new leader can have decided this.
+    nothing_is_preempted_for_ten_minutes(fleet, cut);
     assert_eq!(fleet.hub().condition("eu", "FailedOver"), begun, "it is the same failover");
 }
 

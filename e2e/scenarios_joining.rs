@@ -240,8 +240,9 @@ fn draining_a_cluster_removes_what_runs_there_first() {
     federation.apply(&web("drain", "web", 1, "50m", within(&["eu", "us"])));
     federation.wait_until_running("drain", "web");
 
-    set(&federation, "us", json!({ "deletionPolicy": "Remove" }));
-    federation.kubectl().args(["delete", "cluster", "us"]).ok();
+    let call = federation.hanse(&["cluster", "delete", "us", "--remove-workloads"]);
+    assert!(call.status.success(), "{call}");
+    federation.kubectl().args(["wait", "--for=delete", "cluster/us", "--timeout=60s"]).ok();
     wait_for_pods(members[1], "drain", 0);
     assert!(get(members[1], "drain", "deployment", "web").is_none());
     wait_for_pods(members[0], "drain", 1);
