@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_due_comes_in_the_order_of_priority_and_time() {
+    fn due_applications_come_in_the_order_of_priority_and_time() {
         let [web, api, db] = ["web", "api", "db"].map(Uid::from);
         let mut agenda = Agenda::default();
         agenda.mark(&web, 30, true);

@@ -40,7 +40,7 @@ fn nothing_is_chosen_before_it_is_bound() {
 }
 
 #[test]
-fn a_binding_says_who_bound_and_binding_twice_changes_nothing() {
+fn a_binding_names_its_author_and_binding_twice_changes_nothing() {
     let mut case = Case::new(divided(), 4, &[("eu", 9), ("us", 9)]);
     running(&mut case, &[("eu", 1), ("us", 3)]);
     let solution = bound(&case, Some(&binding(&[("eu", 3), ("us", 1)])));

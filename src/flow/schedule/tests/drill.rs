@@ -74,7 +74,7 @@ fn each_application_leaves_the_rest_of_the_room_to_the_next() {
 
 /// Affinity terms see other Applications where they are by then, not where they were.
 #[test]
-fn who_keeps_apart_or_together_does_so_in_a_drill() {
+fn affinity_and_anti_affinity_hold_in_a_drill() {
     let neighbour = |name: &str, clusters: &[&str]| {
         let placed: BTreeSet<Uid> = clusters.iter().map(|name| uid_of(name)).collect();
         let named = Named { name: name.into(), ..Named::default() };

@@ -68,7 +68,7 @@ fn every_closed_cluster_is_told_by_whom() {
 }
 
 #[test]
-fn whoever_is_avoided_avoids_too() {
+fn anti_affinity_holds_in_both_directions() {
     let shy = neighbour("db", json!({"apart": [{"selector": {"matchLabels": {"app": "web"}}}]}), &["eu"]);
     let case = case("Divided", json!({}), vec![shy]);
     assert_eq!(clusters(&case, &case.solve()), ["ap", "us"]);
@@ -99,7 +99,7 @@ fn the_first_of_a_group_does_not_wait_for_itself() {
 }
 
 #[test]
-fn who_waits_in_a_circle_is_told_of_it_and_who_runs_breaks_it() {
+fn a_cycle_of_affinities_is_reported_and_a_running_application_breaks_it() {
     let with = |name: &str| json!({"with": [{"application": name}]});
     let circle = |clusters: &[&str]| {
         let others = vec![neighbour("db", with("log"), &[]), neighbour("log", with("web"), clusters)];

@@ -122,7 +122,7 @@ fn a_rule_of_the_platform_keeps_away_what_is_new_and_moves_nothing() {
 }
 
 #[test]
-fn scores_say_who_is_first_by_their_weights() {
+fn scores_rank_clusters_by_their_weights() {
     let spec = |least: u32, cost: u32| {
         json!({"scores": [
             {"type": "LeastAllocated", "weight": least},
@@ -241,7 +241,7 @@ fn a_profile_that_is_missing_or_faulty_leaves_all_where_it_is() {
 }
 
 #[test]
-fn who_goes_by_which_profile_is_known() {
+fn the_profile_of_each_component_is_known() {
     let gold = policy("placement", json!({"mode": "Divided", "profile": "gold", "components": ["web"]}));
     let names = |policies: &[Policy]| profiles_of(policies, ["web", "api"].into_iter());
     assert_eq!(names(&[]), BTreeSet::from(["default".to_owned()]));

@@ -195,7 +195,7 @@ fn rule_14_what_users_moved_by_edits_is_not_held_later() {
 }
 
 #[test]
-fn rule_14_removals_that_nobody_named_are_held_until_that_very_set_is_confirmed() {
+fn rule_14_unrequested_removals_are_held_until_that_very_set_is_confirmed() {
     let mut world = World::with(&[("eu", 100), ("us", 100)]);
     for name in ["eu", "us"] {
         world.edit(&CLUSTER, "", name, |cluster| cluster["metadata"]["labels"] = json!({"tier": "prod"}));

@@ -82,7 +82,7 @@ fn rule_03_what_is_drained_stays_until_its_replacement_is_healthy() {
 }
 
 #[test]
-fn the_removals_of_a_drain_are_signed_by_who_asked_for_it_and_need_no_other_yes() {
+fn the_removals_of_a_drain_name_its_author_and_need_no_confirmation() {
     let mut world = World::with(&[("eu", 100), ("us", 100)]);
     world.edit(&CLUSTER, "", "us", |object| object["spec"]["unschedulable"] = true.into());
     world.settle();
@@ -271,7 +271,7 @@ fn a_place_that_is_drained_itself_hands_what_was_coming_to_another() {
 }
 
 #[test]
-fn rule_03_who_is_not_heard_is_let_go_of_when_he_is_heard_again() {
+fn rule_03_a_silent_cluster_is_emptied_when_it_is_heard_again() {
     let mut world = World::with(&[("ap", 20), ("eu", 20), ("us", 20)]);
     let web = world.apply("web", 6, policy("Divided"));
     world.settle();

@@ -29,7 +29,7 @@ fn two_that_are_decided_at_once_are_apart() {
 }
 
 #[test]
-fn who_follows_waits_comes_along_and_stays() {
+fn an_application_with_affinity_waits_follows_and_stays() {
     let mut world = World::with(&[("eu", 40), ("us", 20)]);
     let web = world.apply("web", 4, placed(json!({"with": [{"application": "db"}]})));
     world.settle();
@@ -54,7 +54,7 @@ fn who_follows_waits_comes_along_and_stays() {
 }
 
 #[test]
-fn who_is_avoided_makes_room_when_he_leaves() {
+fn an_avoided_application_makes_room_when_it_leaves() {
     let mut world = World::with(&[("eu", 40)]);
     world.apply("db", 1, json!([]));
     world.settle();
@@ -67,7 +67,7 @@ fn who_is_avoided_makes_room_when_he_leaves() {
 }
 
 #[test]
-fn nobody_outside_its_namespace_is_meant() {
+fn affinity_matches_no_application_of_another_namespace() {
     let mut world = World::with(&[("eu", 40)]);
     let db = world.apply("db", 1, json!([]));
     world.settle();

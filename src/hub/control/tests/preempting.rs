@@ -72,7 +72,7 @@ fn what_lacks_room_gets_it_from_a_lower_class_and_gives_it_back() {
 
 /// A new leader has not heard yet of the cluster with room.
 #[test]
-fn nobody_leaves_while_there_may_be_room_that_is_not_known_yet() {
+fn nothing_is_preempted_while_there_may_be_room_that_is_not_known_yet() {
     let (mut world, low) = full(10, 10);
     world.join("us", 10);
     world.settle();
@@ -94,7 +94,7 @@ fn nobody_leaves_while_there_may_be_room_that_is_not_known_yet() {
 
 /// Another Application has waited for the same room.
 #[test]
-fn rule_06_room_that_is_made_goes_to_nobody_else() {
+fn rule_06_room_that_is_made_goes_to_no_other_application() {
     for restarts in [false, true] {
         let (mut world, low) = full(10, 10);
         let other = world.apply("other", 3, divided(""));
@@ -126,7 +126,7 @@ fn rule_06_room_that_is_made_goes_to_nobody_else() {
 }
 
 #[test]
-fn nobody_leaves_for_an_equal_for_who_never_preempts_or_in_vain() {
+fn nothing_is_preempted_for_equal_priority_for_a_class_that_never_preempts_or_in_vain() {
     let (mut world, low) = full(10, 10);
     let object = json!({
         "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "kind", "uid": "kind"},
@@ -150,7 +150,7 @@ fn nobody_leaves_for_an_equal_for_who_never_preempts_or_in_vain() {
 }
 
 #[test]
-fn what_is_claimed_is_given_back_with_who_claimed_it() {
+fn a_claim_ends_with_its_application() {
     for deleted in [true, false] {
         let (mut world, low) = full(10, 10);
         world.agent("eu").up = false;
@@ -205,7 +205,7 @@ fn what_never_gets_well_elsewhere_is_waited_for_no_longer_than_five_minutes() {
 }
 
 #[test]
-fn nobody_else_is_named_while_pods_take_their_time_to_end() {
+fn no_further_victim_is_named_while_pods_take_their_time_to_end() {
     let mut world = World::with(&[("eu", 10)]);
     class(&mut world, "high", 100);
     class(&mut world, "mid", 50);
@@ -226,7 +226,7 @@ fn nobody_else_is_named_while_pods_take_their_time_to_end() {
 
 /// Longer than the last of them may take once all but those that stay have left.
 #[test]
-fn nobody_else_is_named_while_more_pods_are_bound_than_may_be() {
+fn no_further_victim_is_named_while_more_pods_are_bound_than_may_be() {
     let mut world = World::with(&[("eu", 10)]);
     class(&mut world, "high", 100);
     class(&mut world, "mid", 50);
@@ -245,7 +245,7 @@ fn nobody_else_is_named_while_more_pods_are_bound_than_may_be() {
 }
 
 #[test]
-fn who_was_named_and_is_more_important_by_now_stays() {
+fn a_victim_whose_priority_has_risen_stays() {
     let mut world = World::with(&[("eu", 10)]);
     class(&mut world, "high", 100);
     class(&mut world, "top", 200);
@@ -311,7 +311,7 @@ fn what_a_member_scales_is_no_victim() {
 }
 
 #[test]
-fn what_lacks_room_for_a_moment_takes_none_from_anybody() {
+fn a_brief_lack_of_room_preempts_nothing() {
     let (mut world, low) = full(10, 10);
     let high = world.apply("high", 6, divided("high"));
     world.pass(500);
@@ -351,7 +351,7 @@ fn more_than_ten_that_would_lose_a_copy_wait_for_a_person() {
 }
 
 #[test]
-fn who_asks_is_told_who_would_leave() {
+fn a_plan_names_the_victims() {
     let (mut world, _) = full(8, 10);
     let mut application = world.app("low");
     application["metadata"] = json!({"name": "new", "namespace": "default"});

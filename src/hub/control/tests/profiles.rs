@@ -57,7 +57,7 @@ fn a_profile_takes_effect_when_it_comes_and_leaves_the_last_good_placement_when_
 }
 
 #[test]
-fn a_profile_wakes_those_who_go_by_it_and_nobody_else() {
+fn a_profile_wakes_only_the_applications_that_use_it() {
     let mut world = World::with(&[("eu", 40)]);
     put(&mut world, "gold", json!({}));
     let gold = world.apply("gold", 1, by("gold"));

@@ -62,7 +62,7 @@ fn a_cluster_that_changes_is_looked_at_by_those_whom_it_concerns() {
 }
 
 #[test]
-fn freed_room_wakes_who_waits_for_as_much_and_nobody_else() {
+fn freed_room_wakes_only_the_applications_that_it_is_enough_for() {
     let mut world = World::with(&[("eu", 10), ("us", 3)]);
     let first = world.apply("first", 10, json!([]));
     world.settle();

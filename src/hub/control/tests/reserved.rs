@@ -17,7 +17,7 @@ fn idle(clusters: &[(&str, i64)]) -> World {
 }
 
 #[test]
-fn a_write_of_which_nobody_knows_the_end_holds_its_room() {
+fn a_write_with_an_unknown_outcome_holds_its_room() {
     let mut world = idle(&[("eu", 10)]);
     world.loses_answer = true;
     let (one, two) = (world.apply("one", 10, divided()), world.apply("two", 10, divided()));
