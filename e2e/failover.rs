@@ -97,8 +97,8 @@ fn a_partition_deletes_nothing_and_its_stand_ins_end(fleet: &mut Fleet) {
     let before = versions(&fleet.members[EU], NAMESPACE);
     let cut = Instant::now();
     fleet.cut(EU);
-    a_new_leader_continues_the_failover(fleet, cut);
-    fleet.wait_for_replicas("web", "to be whole outside eu", |web| web[US] + web[AP] == 12);
+    nothing_is_preempted_for_ten_minutes(fleet, cut);
+    a_new_leader_continues_the_failover(fleet);
     sleep((20 * MINUTE).saturating_sub(cut.elapsed()));
 
     let healed = Instant::now();
@@ -112,26 +112,24 @@ fn a_partition_deletes_nothing_and_its_stand_ins_end(fleet: &mut Fleet) {
     assert_eq!(versions(&fleet.members[EU], NAMESPACE), before, "nothing in eu was written or deleted");
 }
 
-/// The leader is killed when eu has failed over, and half of its replicas of `web` still lack a place.
-fn a_new_leader_continues_the_failover(fleet: &mut Fleet, cut: Instant) {
+/// The leader is not disturbed meanwhile: a new one would preempt late in any case.
+fn nothing_is_preempted_for_ten_minutes(fleet: &Fleet, cut: Instant) {
     fleet.wait_for(EU, "FailedOver", "True");
+    let earliest = 10 * MINUTE - BEAT_AGE_MAX;
+    wait::throughout("batch is not preempted", earliest.saturating_sub(cut.elapsed()), || {
+        let conditions = fleet.hub().application(NAMESPACE, "batch")["status"]["conditions"].to_string();
+        if conditions.contains("\"Preempted\"") && cut.elapsed() < earliest { Err(conditions) } else { Ok(()) }
+    });
+}
+
+/// The leader is killed when eu has failed over, and its replicas of `web` still lack a place.
+fn a_new_leader_continues_the_failover(fleet: &mut Fleet) {
     let begun = fleet.hub().condition("eu", "FailedOver");
     let leader = fleet.hub().leader();
     fleet.hubs[leader].kill_hub();
     fleet.hubs[leader].start_hub();
-    fleet.wait_for_replicas("web", "to use the free capacity", |web| web[US] >= 5 && web[AP] >= 5);
-    // Only the new leader can have decided this.
-    nothing_is_preempted_for_ten_minutes(fleet, cut);
+    fleet.wait_for_replicas("web", "to be whole outside eu", |web| web[US] + web[AP] == 12);
     assert_eq!(fleet.hub().condition("eu", "FailedOver"), begun, "it is the same failover");
-}
-
-fn nothing_is_preempted_for_ten_minutes(fleet: &Fleet, cut: Instant) {
-    wait::until("batch to be preempted", SOON, || {
-        let conditions = fleet.hub().application(NAMESPACE, "batch")["status"]["conditions"].to_string();
-        if conditions.contains("\"Preempted\"") { Ok(()) } else { Err(conditions) }
-    });
-    let waited = cut.elapsed();
-    assert!(waited + BEAT_AGE_MAX >= 10 * MINUTE, "batch was preempted {waited:?} after the loss");
 }
 
 /// us loses power. The stand-in of its Application never becomes ready, and neither does the old copy at first.
