@@ -79,8 +79,8 @@ impl Command {
     fn log(&self) -> &'static str {
         match self {
             Self::Hub(_) | Self::Agent(_) => "warn,hanse=info",
-            // The tour kills what its client talks to.
-            Self::Quickstart(_) => "warn,kube_client=off",
+            // The tour and the benchmarks start and kill what their clients talk to.
+            Self::Quickstart(_) | Self::Bench(_) => "warn,kube_client=off",
             _ => "warn",
         }
     }
@@ -135,6 +135,8 @@ pub fn definition() -> clap::Command {
 
 /// Results go to stdout, the log to stderr.
 fn log_to_stderr(default: &str) {
+    // The Kubernetes client logs each failed request without its address. Its callers report the failure, with the cause.
+    let default = format!("{default},kube_client::client::builder=off");
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
     let colours = std::io::stderr().is_terminal();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_target(false).with_ansi(colours);

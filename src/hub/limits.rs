@@ -27,6 +27,8 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// How deeply arrays and objects may be nested, in a request body and in what a patch makes. JSON is read down to 127
 /// levels here and by some clients, and the hub wraps objects in lists and records of its own.
 pub const DEPTH_MAX: usize = 100;
+/// The same for a body in YAML. At 100 levels its parser overflows the stack of a thread in a debug build.
+pub const YAML_DEPTH_MAX: usize = 64;
 /// Operations of one JSON patch.
 pub const PATCH_OPERATIONS_MAX: usize = 10_000;
 /// What all `copy` and `move` operations of one JSON patch may carry together.
@@ -84,7 +86,9 @@ impl Room {
 }
 
 /// Connections of clients and agents, where as many files may be open.
-pub const CONNECTIONS_MAX: usize = 16_384;
+pub const CONNECTIONS_MAX: usize = 32_768;
+/// Connections beyond this number are all for agents: 10,000 clusters have 20,000.
+const CONNECTIONS_SHARED_MAX: usize = 16_384;
 /// The least that is kept, however few files may be open.
 pub const CONNECTIONS_MIN: usize = 64;
 /// Open files that are never spent on connections: the store, logs, connections to other replicas and to plug-ins.
@@ -96,7 +100,8 @@ pub const PEER_ROOM: Room = Room { handshakes: 32, anonymous: 32, people: 0, mac
 pub fn room(files: u64) -> Room {
     let files = usize::try_from(files).unwrap_or(usize::MAX);
     let connections = files.saturating_sub(FILES_RESERVED + PEER_ROOM.total()).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
-    let (handshakes, people) = (connections / 8, connections / 4);
+    let shared = connections.min(CONNECTIONS_SHARED_MAX);
+    let (handshakes, people) = (shared / 8, shared / 4);
     Room { handshakes, anonymous: handshakes, people, machines: connections - 2 * handshakes - people }
 }
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     eligibility::Fleet,
+    kinds::cluster::FAILOVER_ANNOTATION,
     model::{
         Application, Cluster, Placement, Timestamp, Uid,
         cluster::READY,
@@ -15,6 +16,7 @@ use crate::{
         failover::{Failback, FailoverPolicy, FailoverState},
         rollout,
     },
+    planted::{Bug, is_planted},
     schedule::{Loss, Problem},
 };
 
@@ -62,6 +64,11 @@ pub fn off_statement(cluster: &Cluster) -> Option<String> {
     Some(format!("off, silent since {}", ready.last_transition_time))
 }
 
+/// Whether a user has made the [`off_statement`] for this silence.
+pub fn is_said_off(cluster: &Cluster) -> bool {
+    off_statement(cluster).is_some_and(|off| cluster.metadata.annotations.get(FAILOVER_ANNOTATION) == Some(&off))
+}
+
 /// Sets [`Problem::lost`] and [`Problem::failover`], and answers new requests of users. A cluster that is back matters only to
 /// Applications with stand-ins for it.
 pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
@@ -88,7 +95,7 @@ pub fn assess(problem: Problem, evidence: &Evidence<'_>) -> Problem {
     let (mut lost, mut next_ms) = (BTreeMap::new(), None);
     let rest_ms = state
         .moved
-        .filter(|_| !state.moved_in_drill)
+        .filter(|_| !state.moved_in_drill && !is_planted(Bug::MovesTwice))
         .map_or(0, |moved| (REST_GRACES * evidence.grace_ms).saturating_sub(problem.now.millis_since(moved)));
     for (&cluster, known) in &clusters {
         let mut loss = None;

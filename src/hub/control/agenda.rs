@@ -1,4 +1,4 @@
-//! Agenda: which Application is handled next, and when.
+//! Agenda: which Application or Cluster is handled next, and when.
 
 use std::{
     cmp::Reverse,
@@ -92,12 +92,33 @@ impl Agenda {
     }
 }
 
+/// When the status of each Cluster is computed next, in `monotonic_ms`. Only the earliest time is kept, so each computation has
+/// to mark again what is still to come.
+#[derive(Default)]
+pub struct ClustersDue(BTreeMap<Uid, u64>);
+
+impl ClustersDue {
+    /// Not later than this.
+    pub fn mark(&mut self, cluster: &Uid, at_ms: u64) {
+        let due_ms = self.0.entry(cluster.clone()).or_insert(at_ms);
+        *due_ms = at_ms.min(*due_ms);
+    }
+
+    pub fn remove(&mut self, cluster: &Uid) {
+        self.0.remove(cluster);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Uid, &u64)> {
+        self.0.iter()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn who_is_due_comes_in_the_order_of_priority_and_time() {
+    fn due_applications_come_in_the_order_of_priority_and_time() {
         let [web, api, db] = ["web", "api", "db"].map(Uid::from);
         let mut agenda = Agenda::default();
         agenda.mark(&web, 30, true);
@@ -107,8 +128,8 @@ mod tests {
         agenda.mark(&web, 10, false);
         agenda.mark(&web, 50, false);
         let ripe = |agenda: &mut Agenda, now_ms| -> Vec<(String, bool)> {
-            agenda.ripen(now_ms, |uid, at_ms| (Reverse(if uid.0 == "db" { 7 } else { 0 }), at_ms));
-            agenda.ripe().map(|(uid, due)| (uid.0.clone(), due.decide)).collect()
+            agenda.ripen(now_ms, |uid, at_ms| (Reverse(if uid.as_str() == "db" { 7 } else { 0 }), at_ms));
+            agenda.ripe().map(|(uid, due)| (uid.to_string(), due.decide)).collect()
         };
         assert_eq!(ripe(&mut agenda, 9), []);
         assert_eq!((agenda.next_ms(|_| true), agenda.next_ms(|uid| *uid != web)), (Some(10), Some(20)));

@@ -118,7 +118,7 @@ impl Controller {
         // What is to leave may go as soon as enough is healthy, here or elsewhere.
         let is_leaving = placement.is_leaving();
         for hold in placement.holds.iter().filter(|hold| hold.waits_for == *cluster) {
-            self.clusters_due.entry(hold.cluster.clone()).or_insert(now.monotonic_ms + TELL_MS);
+            self.clusters_due.mark(&hold.cluster, now.monotonic_ms + TELL_MS);
         }
         let rows = placement.rows.len() as u64;
         let pace = PACE_MS + PACE_MS_PER_ROW * rows + PACE_MS_PER_WAITING * self.due.len() as u64;
@@ -147,13 +147,19 @@ impl Controller {
         self.reserve(uid);
     }
 
+    /// Whether all decisions of a step can be written. A busy hub that decided for each lane as it becomes free would wake the
+    /// store for every single decision.
+    pub(super) fn has_free_lanes(&self) -> bool {
+        self.lanes.len() + DECISIONS_MAX <= LANES_MAX
+    }
+
     pub(super) fn settle_applications(&mut self, now: Now) {
         self.claims.begin_step(now);
         let (index, waiting) = (&self.index, &self.waiting);
         let rank = |uid: &Uid, at_ms| (Reverse(index.priority(uid)), waiting.since_ms(uid).unwrap_or(at_ms));
         self.due.ripen(now.monotonic_ms, rank);
         let ripe = self.due.ripe().filter(|(uid, _)| !self.lanes.contains_key(*uid));
-        let most = DECISIONS_MAX.min(LANES_MAX.saturating_sub(self.lanes.len()));
+        let most = if self.has_free_lanes() { DECISIONS_MAX } else { 0 };
         let mut due: Vec<(Uid, Due)> = ripe.map(|(uid, due)| (uid.clone(), due)).take(most + 1).collect();
         let more = due.len() > most;
         due.truncate(most);
@@ -179,7 +185,7 @@ impl Controller {
         for (cluster, losing) in by_cluster {
             let works = self.index.tenants.get(cluster).map_or(0, BTreeSet::len);
             self.brake.judge(now.monotonic_ms, cluster, losing, works);
-            self.clusters_due.insert(cluster.clone(), now.monotonic_ms);
+            self.clusters_due.mark(cluster, now.monotonic_ms);
         }
         for application in braked.keys() {
             self.settle_application(now, application, true, true);
@@ -268,7 +274,7 @@ impl Controller {
         let (mut allowed, losses) = self.removals(now, &matter, courses.decided(&solution), &solution, settles);
         if !settles {
             for cluster in self.brake.on_decision(uid, &allowed, &losses) {
-                self.clusters_due.entry(cluster).or_insert(now.monotonic_ms + TELL_MS);
+                self.clusters_due.mark(&cluster, now.monotonic_ms + TELL_MS);
             }
         }
         if !judged && !losses.is_empty() {

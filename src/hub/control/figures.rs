@@ -83,13 +83,13 @@ impl Controller {
             is_ready: status.conditions.is_true(READY),
             is_silent: status.conditions.get(READY).is_some_and(|ready| ready.status == Truth::Unknown),
             is_failed_over: phase.is_some_and(FailoverPhase::is_failed_over),
-            is_braked: phase == Some(FailoverPhase::Waiting),
+            is_braked: phase.is_some_and(FailoverPhase::is_braked),
             holds_removals: status.conditions.is_true(AWAITING_CONFIRMATION),
             failovers: status.failovers.losses.total,
             false_alarms: status.failovers.false_alarms.total,
             stand_ins: impact.stand_ins.into(),
             stand_ins_ready: impact.stand_ins_ready.into(),
-            applications_waiting: if phase == Some(FailoverPhase::Lost) { impact.waiting.len() as u64 } else { 0 },
+            applications_waiting: if phase == Some(FailoverPhase::Lost) { impact.waiting.into() } else { 0 },
             certificate_expiry: status.certificate.as_ref().and_then(|known| known.not_after).unwrap_or_default(),
             ..ClusterFigures::default()
         }

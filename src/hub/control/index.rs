@@ -13,6 +13,7 @@ use super::{approvals::Approvals, sharing::Names};
 use crate::{
     flow::{
         eligibility::{Profile, Profiles, neighbours::affinity_of},
+        failover::cluster::FailoverPhase,
         pause,
         rollout::Content,
         runs,
@@ -30,7 +31,7 @@ use crate::{
         Application, Cluster, Digest, Placement, Report, Timestamp, Uid,
         application::Affinity,
         binding::Binding,
-        cluster::{ClusterSpec, ClusterStatus, FAILED_OVER},
+        cluster::{ClusterSpec, ClusterStatus},
         failover::{FailoverPolicy, FleetPolicy},
         object::Metadata,
         placement::{Refusal, Row},
@@ -84,6 +85,8 @@ pub struct Index {
 #[derive(Clone)]
 pub struct StoredApplication {
     pub entry: Entry,
+    /// `None` until it has a status.
+    pub split: Option<object::Split>,
     pub view: Arc<Application>,
     pub spec_digest: Digest,
     /// `entry` has an edit that is not published: `view.spec` and `spec_digest` are those of the newest revision.
@@ -306,9 +309,12 @@ impl Index {
             return Ok(());
         };
         let known = self.uids.get(key).and_then(|uid| self.applications.get_mut(uid));
-        if let Some(known) = known.filter(|known| object::same_but_status(&known.entry.value, &entry.value)) {
+        let split = object::Split::of(&entry.value);
+        if let Some(known) = known
+            && known.split.as_ref().zip(split.as_ref()).is_some_and(|(old, new)| old.same_but_status(new))
+        {
             // Most changes are the hub's own writes of the status.
-            known.entry = entry.clone();
+            (known.entry, known.split) = (entry.clone(), split);
             return Ok(());
         }
         self.put_application(entry, touched)
@@ -351,7 +357,9 @@ impl Index {
             Some(affinity) => drop(self.affinities.insert(uid.clone(), affinity)),
             None => drop(self.affinities.remove(&uid)),
         }
-        let stored = StoredApplication { entry: entry.clone(), view: Arc::new(view), spec_digest, has_held_edit };
+        let split = object::Split::of(&entry.value);
+        let stored =
+            StoredApplication { entry: entry.clone(), split, view: Arc::new(view), spec_digest, has_held_edit };
         self.applications.insert(uid.clone(), stored);
         self.rank(&uid);
         Ok(())
@@ -381,10 +389,10 @@ impl Index {
             self.clusters.remove(&old);
             touched.clusters.insert(old);
         }
-        let is_lost = |view: &Cluster| view.status.conditions.is_true(FAILED_OVER);
         let same = |known: &StoredCluster| {
             let known = &*known.view;
-            (&known.metadata, &known.spec, is_lost(known)) == (&view.metadata, &view.spec, is_lost(&view))
+            (&known.metadata, &known.spec, FailoverPhase::of(known))
+                == (&view.metadata, &view.spec, FailoverPhase::of(&view))
         };
         if !self.clusters.get(&uid).is_some_and(same) {
             touched.clusters.insert(uid.clone());

@@ -1,11 +1,13 @@
 //! Losses: what the controller knows about lost clusters, as inputs of [`crate::flow::failover`], and the events about its
 //! decisions.
 
+use std::collections::BTreeMap;
+
 use super::{Controller, index::StoredApplication};
 use crate::{
     flow::{
         eligibility::policies::is_evicted,
-        failover::{ClusterState, Evidence, assess, fence, off_statement},
+        failover::{ClusterState, Evidence, assess, countdown::Countdown, fence, is_said_off},
         rollup,
         schedule::Problem,
     },
@@ -28,7 +30,7 @@ impl Controller {
             application,
             fleet: &self.fleet,
             grace_ms: self.settings.grace_ms,
-            is_any_lost: !self.failover.lost.is_empty(),
+            is_any_lost: self.failover.is_any_lost(),
             state_of: &|cluster| self.cluster_state(now, cluster),
             off_by: &|cluster| self.off_by(cluster),
             is_to_be_left: &is_to_be_left,
@@ -38,6 +40,15 @@ impl Controller {
             problem.lost.iter().all(|(cluster, loss)| !loss.is_silent() || self.is_drilled(cluster));
         problem.failover.preferred = self.stand_ins.of_namespace(&application.metadata.namespace, problem.lost.keys());
         problem
+    }
+
+    /// For the clusters of a placement that are not ready.
+    pub(super) fn countdowns(&self, now: Now, placement: Option<&Placement>) -> BTreeMap<Uid, Countdown> {
+        let countdown = |cluster: &Uid| {
+            self.outages.get(cluster)?.as_ref()?;
+            Some((cluster.clone(), Countdown::of(&self.watched(now, &self.index.clusters.get(cluster)?.view)?)))
+        };
+        placement.into_iter().flat_map(|placement| &placement.rows).filter_map(|row| countdown(&row.cluster)).collect()
     }
 
     /// Whether the facts that the agent of a cluster sent last do not announce fencing.
@@ -78,8 +89,7 @@ impl Controller {
     fn off_by(&self, cluster: &Uid) -> Option<String> {
         let view = &self.index.clusters.get(cluster)?.view;
         let annotation = |key: &str| view.metadata.annotations.get(key);
-        let is_off =
-            *annotation(FAILOVER_ANNOTATION)? == off_statement(view)? && !self.members.get(cluster)?.is_heard();
+        let is_off = is_said_off(view) && !self.members.get(cluster)?.is_heard();
         (is_off && !self.is_drilled(cluster))
             .then(|| annotation(FAILOVER_AUTHOR_ANNOTATION).map_or("a user", String::as_str).to_owned())
     }

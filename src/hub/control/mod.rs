@@ -18,8 +18,7 @@ pub use self::driver::{Beats, run};
 #[cfg(test)]
 pub use self::turn::LEADER;
 use self::{
-    agenda::{Agenda, Due},
-    applications::LANES_MAX,
+    agenda::{Agenda, ClustersDue, Due},
     brake::{Brake, Losses},
     clusters::Member,
     expiry::Housekeeping,
@@ -274,7 +273,7 @@ pub struct Controller {
     due: Agenda,
     /// Applications that would lose replicas without a request for it, until all due Applications have been decided.
     losing: BTreeMap<Uid, Losses>,
-    clusters_due: BTreeMap<Uid, u64>,
+    clusters_due: ClustersDue,
     settling: Settling,
     hearing: Hearing,
     silence_check_ms: u64,
@@ -361,7 +360,7 @@ impl Controller {
             return None;
         }
         let free = |uid: &Uid| !self.lanes.contains_key(uid);
-        let decides = !self.halted && self.lanes.len() < LANES_MAX;
+        let decides = !self.halted && self.has_free_lanes();
         let clusters = self.clusters_due.iter().filter(|(uid, _)| free(uid));
         let clusters = clusters.map(|(uid, at_ms)| self.refusals.until_ms(uid).max(*at_ms));
         let others = [
@@ -569,7 +568,8 @@ impl Controller {
         self.end_lane(uid);
         let at_ms = self.refusals.until_ms(uid).max(now.monotonic_ms + pause);
         if self.index.clusters.contains_key(uid) {
-            self.clusters_due.insert(uid.clone(), at_ms);
+            self.clusters_due.remove(uid);
+            self.clusters_due.mark(uid, at_ms);
         } else {
             self.due.set(uid, Due { at_ms, decide: true });
             // Other Applications may have been decided on what it was about to get.

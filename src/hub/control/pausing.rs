@@ -39,7 +39,7 @@ impl Controller {
         self.waiting.remove(uid);
         self.runs_everywhere.remove(uid);
         for cluster in self.brake.on_decision(uid, &AllowedRemovals::new(), &Losses::new()) {
-            self.clusters_due.entry(cluster).or_insert(0);
+            self.clusters_due.mark(&cluster, 0);
         }
     }
 

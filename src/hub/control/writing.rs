@@ -114,6 +114,7 @@ impl Controller {
                 placement,
                 reports: &self.index.reports_of(uid),
                 clusters: &self.outages,
+                countdowns: &self.countdowns(now, placement),
                 faults: self.render_faults.get(uid).map(|known| known.faults.as_slice()).unwrap_or_default(),
                 plugin: self.plugins.failure(uid),
                 class: self.index.classes.missing(&stored.view.spec.policies),
@@ -196,11 +197,7 @@ fn summary(stored: &StoredApplication) -> Value {
         status: Value,
         conditions: Value,
     }
-    #[derive(Default, Deserialize)]
-    struct Object {
-        status: Status,
-    }
-    let Object { status: Status { status, conditions } } = object::view(&stored.entry.value).unwrap_or_default();
+    let Status { status, conditions } = stored.split.as_ref().and_then(|split| split.status().ok()).unwrap_or_default();
     Value::from_iter([("status", status), ("conditions", conditions)])
 }
 
@@ -209,7 +206,7 @@ fn with_status(stored: &StoredApplication, status: &Value) -> Bytes {
     let finalizers = &stored.view.metadata.finalizers;
     let has_finalizer = finalizers.iter().any(|finalizer| finalizer == WORKS_FINALIZER);
     if has_finalizer
-        && let Ok(value) = object::with_status(&stored.entry.value, status)
+        && let Some(value) = stored.split.as_ref().map(|split| split.with_status(status))
         && value.len() <= STORED_OBJECT_BYTES_MAX
     {
         return value;
