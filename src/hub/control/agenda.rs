@@ -95,21 +95,30 @@ impl Agenda {
 /// When the status of each Cluster is computed next, in `monotonic_ms`. Only the earliest time is kept, so each computation has
 /// to mark again what is still to come.
 #[derive(Default)]
-pub struct ClustersDue(BTreeMap<Uid, u64>);
+pub struct ClustersDue {
+    times: BTreeMap<Uid, u64>,
+    by_time: BTreeSet<(u64, Uid)>,
+}
 
 impl ClustersDue {
     /// Not later than this.
     pub fn mark(&mut self, cluster: &Uid, at_ms: u64) {
-        let due_ms = self.0.entry(cluster.clone()).or_insert(at_ms);
-        *due_ms = at_ms.min(*due_ms);
+        if self.times.get(cluster).is_none_or(|known| at_ms < *known) {
+            self.remove(cluster);
+            self.times.insert(cluster.clone(), at_ms);
+            self.by_time.insert((at_ms, cluster.clone()));
+        }
     }
 
     pub fn remove(&mut self, cluster: &Uid) {
-        self.0.remove(cluster);
+        if let Some((cluster, at_ms)) = self.times.remove_entry(cluster) {
+            self.by_time.remove(&(at_ms, cluster));
+        }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Uid, &u64)> {
-        self.0.iter()
+    /// The earliest first.
+    pub fn iter(&self) -> impl Iterator<Item = &(u64, Uid)> {
+        self.by_time.iter()
     }
 }
 

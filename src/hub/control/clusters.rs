@@ -284,13 +284,14 @@ impl Controller {
     }
 
     pub(super) fn settle_clusters(&mut self, now: Now) {
-        let due = |(uid, at_ms): &(&Uid, &u64)| {
-            self.refusals.until_ms(uid).max(**at_ms) <= now.monotonic_ms && !self.lanes.contains_key(*uid)
-        };
-        let due: Vec<Uid> = self.clusters_due.iter().filter(due).map(|(uid, _)| uid.clone()).collect();
+        let due = self.clusters_due.iter().take_while(|(at_ms, _)| *at_ms <= now.monotonic_ms).map(|(_, uid)| uid);
+        let due: BTreeSet<Uid> = due.filter(|uid| !self.lanes.contains_key(*uid)).cloned().collect();
         for uid in due {
             self.clusters_due.remove(&uid);
-            self.settle_cluster(now, &uid);
+            match self.refusals.until_ms(&uid) {
+                until_ms if until_ms > now.monotonic_ms => self.clusters_due.mark(&uid, until_ms),
+                _ => self.settle_cluster(now, &uid),
+            }
         }
     }
 

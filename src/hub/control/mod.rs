@@ -361,8 +361,7 @@ impl Controller {
         }
         let free = |uid: &Uid| !self.lanes.contains_key(uid);
         let decides = !self.halted && self.has_free_lanes();
-        let clusters = self.clusters_due.iter().filter(|(uid, _)| free(uid));
-        let clusters = clusters.map(|(uid, at_ms)| self.refusals.until_ms(uid).max(*at_ms));
+        let cluster = self.clusters_due.iter().find(|(_, uid)| free(uid)).map(|(at_ms, _)| *at_ms);
         let others = [
             Some(self.silence_check_ms),
             self.outbox.deadline(),
@@ -374,7 +373,7 @@ impl Controller {
             self.approvals_due.next_ms(|_| !self.halted),
             self.checks.deadline().filter(|_| !self.halted),
         ];
-        clusters.chain(others.into_iter().flatten()).min()
+        others.into_iter().flatten().chain(cluster).min()
     }
 
     /// Whether the store has been read: before that, messages of known agents cannot be distinguished from those of
