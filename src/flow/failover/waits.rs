@@ -43,6 +43,7 @@ impl Wait {
         match self {
             Self::Never => "mode Never",
             Self::NoOtherCluster => "no other cluster selected",
+            Self::Paused => "paused",
             Self::Fenced => "fenced",
             Self::Data => "data",
             Self::RunsOnce => "Job or CronJob",
