@@ -10,7 +10,8 @@
 //! 2. The control loop ([`hub::control`]) sees the change. [`flow::render`] makes manifests and demand of it, once; they
 //!    are kept as content-addressed blobs, listed by an immutable [`model::revision::Revision`].
 //! 3. [`flow::schedule`] divides it over the fleet, by what agents said is free less what is promised already, and gives
-//!    a typed reason for every cluster, yes or no. The answer is a [`model::Placement`].
+//!    a typed reason for every cluster, yes or no. The answer is a [`model::Placement`]. [`flow::rollout`] says
+//!    beforehand which clusters may take a new revision.
 //! 4. [`flow::slice`] makes of revision and placement one [`model::Work`] for each cluster: blobs, patches, removals, a
 //!    generation. [`hub::slices`] holds them as an index; nothing of it is stored.
 //! 5. The cluster's session ([`hub::agents`]) sends the newest generation over the agent's stream ([`wire`]).
