@@ -163,7 +163,7 @@ impl DrillReport {
                 named(&self.forecast.lost),
                 all - not_ready.len()
             );
-            print_lines(not_ready.iter().map(|(name, why)| vec![format!("  {name}"), why.clone()]).collect());
+            print_lines(not_ready.iter().map(|(name, why)| vec![format!("  not {name}:"), why.clone()]).collect());
         }
         match self.failures.as_slice() {
             [] => println!("\nThe drill has passed."),

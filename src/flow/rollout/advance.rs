@@ -508,6 +508,10 @@ impl<'a> Run<'a> {
             0 => String::new(),
             more => format!(" (and {})", counted(more, "more cluster")),
         };
+        let ends = turn.troubled.filter(|_| turn.state == TurnState::Failing && self.rollout.phase.is_under_way());
+        let ends =
+            ends.map(|since| format!("; counts as failed at {}", after(since, self.times(turn.wave).fail_after)));
+        let more = more + &ends.unwrap_or_default();
         Some(format!("{}: {verb}{}{more}", row.cluster_name, turn.message))
     }
 

@@ -78,7 +78,11 @@ fn wave(placement: &Placement, rollout: &Rollout, index: usize, name: &str) -> W
 }
 
 /// Why the newest revision does not run everywhere; `None` if no rollout is the reason.
-pub fn summary(placement: &Placement, reports: &BTreeMap<Uid, Arc<Report>>) -> Option<Notice> {
+pub fn summary(
+    placement: &Placement,
+    reports: &BTreeMap<Uid, Arc<Report>>,
+    is_heard: impl Fn(&Uid) -> bool,
+) -> Option<Notice> {
     let state = &placement.rollout;
     match (state.under_way(), &state.withheld) {
         (Some(rollout), withheld) => {
@@ -90,7 +94,7 @@ pub fn summary(placement: &Placement, reports: &BTreeMap<Uid, Arc<Report>>) -> O
         (None, Some(Withheld::Rejected(rejection))) => {
             let rows = || placement.rows.iter().filter(|row| !row.components.is_empty());
             let serves = |row: &&Row| {
-                reports.get(&row.cluster).is_some_and(|report| {
+                reports.get(&row.cluster).filter(|_| is_heard(&row.cluster)).is_some_and(|report| {
                     report.revision == placement.revision
                         && report.applied
                         && report.components.iter().all(|line| line.healthy)

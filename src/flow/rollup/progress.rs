@@ -62,7 +62,9 @@ impl<'a> Progress<'a> {
         let stalled = services.iter().find(|service| service.stalled && !service.unknown);
         Self {
             facts,
-            rollout: facts.placement.and_then(|placement| rollout::summary(placement, facts.reports)),
+            rollout: facts
+                .placement
+                .and_then(|placement| rollout::summary(placement, facts.reports, |cluster| facts.is_heard(cluster))),
             services: services.len(),
             healthy: services.iter().filter(|service| service.healthy).count(),
             behind: services.iter().filter(|service| service.behind).count(),

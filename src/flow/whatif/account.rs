@@ -56,13 +56,16 @@ pub struct Account {
 
 impl Account {
     /// Adds the present state of the rollout, and the forecast for an edit.
-    pub fn with_rollout(mut self, problem: &Problem, forecast: Option<Forecast>) -> Self {
+    pub fn with_rollout(mut self, fleet: &Fleet, problem: &Problem, forecast: Option<Forecast>) -> Self {
         self.rollout = forecast;
         self.settled &= self.rollout.is_none() || self.is_rejected();
         let Some(previous) = problem.previous.as_deref() else { return self };
         let active = previous.rollout.active();
         self.settled &= active.is_none();
-        let summary = rollout::summary(previous, &problem.reports).map(|notice| notice.message);
+        let summary = rollout::summary(previous, &problem.reports, |cluster| {
+            fleet.get(cluster).is_some_and(|known| !known.silent)
+        })
+        .map(|notice| notice.message);
         self.progress = summary.or_else(|| Some(active?.message.clone()));
         for row in previous.rows.iter().filter(|row| self.progress.is_some() && !row.only_removes()) {
             self.running.entry(row.revision.clone()).or_default().push(row.cluster_name.clone());

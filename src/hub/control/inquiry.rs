@@ -195,7 +195,7 @@ impl Inquiry {
                     revision,
                     victims,
                     held,
-                    ..told.with_rollout(&problem, forecast)
+                    ..told.with_rollout(&fleet, &problem, forecast)
                 })
             }
             About::Loss { lost, tenants, reserve } => {

@@ -21,6 +21,9 @@ fn a_revision_that_crashes_stops_at_the_first_cluster_and_goes_back() {
     // More revisions than the history keeps.
     (13..=24).for_each(|replicas| story.scale(replicas));
     assert_eq!((story.after_steps(2), story.replicas().iter().sum()), ("o o o".into(), 24));
+    story.world.agent("c").up = false;
+    story.world.pass(15_000);
+    story.expect("Ready", "v1 serves in 2 of 3 clusters");
 }
 
 #[test]
