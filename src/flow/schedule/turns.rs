@@ -18,7 +18,7 @@ use crate::{
     },
     model::{
         Placement, Uid,
-        placement::{Row, Share},
+        placement::{Row, Share, Why},
         revision::RenderedComponent,
     },
 };
@@ -148,6 +148,12 @@ impl Solution {
         if !turns.keeps.is_empty() {
             self.unplaced.retain(|name, _| !problem.is_new(name));
             self.missing.retain(|name, _| !problem.is_new(name));
+            for refusal in self.refusals.iter_mut().filter(|refusal| problem.is_new(&refusal.component)) {
+                let is_eligible = matches!(refusal.why, Why::NoRoom { .. } | Why::PreferredElsewhere { .. });
+                if is_eligible && !turns.takes.contains(&refusal.cluster) {
+                    refusal.why = Why::Delayed { detail: "the rollout has not reached the cluster".into() };
+                }
+            }
         }
     }
 }
