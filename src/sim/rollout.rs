@@ -285,7 +285,8 @@ impl Story {
             self.pass(3 * FAIL_AFTER_MS)?;
             self.act(Act::Edit(Edit::Image, Quality::Good))?;
         }
-        let served = self.until(8 * MINUTE, Self::outcome)?;
+        // A cluster that has failed over may keep its revision until it counts again.
+        let served = self.until(15 * MINUTE, Self::outcome)?;
         self.promises.vouch(&served);
         self.promises.end_episode(&self.spec);
         (self.recent, self.went_back) = (vec![served], false);

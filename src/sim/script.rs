@@ -471,6 +471,7 @@ mod tests {
         no_edit_reaches_all_clusters_at_once
         waves_follow_the_policy
         each_changed_component_is_tested_in_one_cluster
+        a_rollback_reaches_a_cluster_that_has_failed_over
         users_steer_a_rollout
         a_rollout_passes_clusters_that_cannot_test_it
     }

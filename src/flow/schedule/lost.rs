@@ -167,7 +167,7 @@ impl Counted {
         let is_there = |row: &&Row| fleet.get(&row.cluster).is_some_and(|known| !known.deleting);
         for row in rows().filter(is_there) {
             if let Some(hidden) = self.hidden.get(&row.cluster).filter(|_| !is_planted(Bug::LostEvicted)) {
-                restore_row(problem, row, hidden, solution);
+                restore_row(fleet, problem, row, hidden, solution);
             }
         }
     }
@@ -199,7 +199,7 @@ impl Counted {
 }
 
 /// A lost cluster keeps all that it has. A smaller total applies there too.
-fn restore_row(problem: &Problem, row: &Row, hidden: &BTreeMap<String, u32>, solution: &mut Solution) {
+fn restore_row(fleet: &Fleet, problem: &Problem, row: &Row, hidden: &BTreeMap<String, u32>, solution: &mut Solution) {
     let shares = solution.shares.entry(row.cluster.clone()).or_default();
     for component in problem.components.iter() {
         let Some(had) = row.components.get(&component.name) else { continue };
@@ -225,7 +225,11 @@ fn restore_row(problem: &Problem, row: &Row, hidden: &BTreeMap<String, u32>, sol
         (&runs.demand, &runs.companions) == (&component.demand, &component.companions)
     };
     let mut here = problem.components.iter().filter(|component| row.components.contains_key(&component.name));
-    let takes_edits = problem.lost.get(&row.cluster) == Some(&Loss::Returned) && here.all(needs_the_same);
+    // The solver has not seen these replicas, so other demands are safe only while it adds nothing here.
+    let is_old =
+        |(name, share): (&String, &Share)| row.components.get(name).is_some_and(|had| share.replicas <= had.replicas);
+    let fits = || shares.iter().all(is_old) && !super::short_of_room(fleet, problem).contains(&row.cluster);
+    let takes_edits = problem.lost.get(&row.cluster) == Some(&Loss::Returned) && (here.all(needs_the_same) || fits());
     if problem.running.revisions.contains_key(&row.revision) && !takes_edits {
         let detail = "until the cluster counts again".to_owned();
         let why = Why::KeepsRevision { revision: row.revision.clone(), detail };
