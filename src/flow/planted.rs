@@ -26,7 +26,7 @@ pub enum Bug {
     StandInsStay,
     /// A cluster that is heard but not ready counts as lost.
     DegradedIsLost,
-    /// The brake ends as soon as most clusters are heard again.
+    /// The brake ends as soon as its cause does.
     BrakeEndsEarly,
     /// The brake ignores that most clusters are silent.
     BrakeIgnoresMost,

@@ -54,7 +54,7 @@ pub fn objection(surroundings: &Surroundings) -> Option<String> {
     {
         return Some(format!("all clusters of the region {region} are silent"));
     }
-    if *was_region_silent && !is_planted(Bug::BrakeIgnoresRegion) {
+    if *was_region_silent && !is_planted(Bug::BrakeEndsEarly) && !is_planted(Bug::BrakeIgnoresRegion) {
         return Some("all clusters of its region were silent a moment ago".into());
     }
     let most = ((all + 1) / CLUSTERS_PER_FAILOVER).max(1);
