@@ -226,6 +226,16 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Why the metric keeps a cluster waiting that has returned after the last wave.
+    fn metric_against_catching_up(&self) -> Option<String> {
+        let gate = self.policy.metric.as_ref().filter(|_| self.count(|turn| turn.state == TurnState::Pending) > 0)?;
+        match (self.facts.reading)(self.number, gate).map(|reading| reading.outcome) {
+            Some(MetricOutcome::Passed) => None,
+            Some(MetricOutcome::Breached(words) | MetricOutcome::Unknown(words)) => Some(words),
+            None => Some("waiting for the metric".into()),
+        }
+    }
+
     /// A misspelt selector of the first wave would send the revision to all clusters at once.
     fn check_selection(&self) -> Check {
         let has_begun = self.count(|turn| turn.granted) > 0;
@@ -443,12 +453,14 @@ impl<'a> Run<'a> {
     /// The candidate is stable. Clusters that return get it at the pace of the last wave, unless it fails in one of them.
     fn catch_up(&mut self) -> Outcome {
         let trouble = self.words(|turn| turn.state == TurnState::Failing && !turn.passed);
+        let trouble = trouble.or_else(|| self.metric_against_catching_up());
         if trouble.is_none() && self.rollout.phase == Phase::CatchingUp {
             // Limits of the fleet do not apply, so nothing is queued.
             drop(self.grant());
         }
         let failed = self.words(|turn| turn.state == TurnState::Failed);
-        let is_behind = |turn: &Turn| !turn.granted || turn.state.is_in_flight() && !turn.passed;
+        let is_behind =
+            |turn: &Turn| !turn.granted || !turn.passed && (turn.state.is_in_flight() || turn.state == TurnState::Away);
         match self.count(is_behind) {
             0 => {
                 let updated = self.members.iter().filter(|member| member.turn.state != TurnState::NoRoom).count();

@@ -41,7 +41,7 @@ fn serves_candidate(turn: &Turn) -> bool {
 
 /// `None` without a gate, and while no cluster serves the candidate.
 pub fn queries(course: &Course, application: &ObjectName, fleet: &Fleet) -> Option<Queries> {
-    let (gate, rollout) = course.metric.as_ref().zip(course.state.under_way())?;
+    let (gate, rollout) = course.metric.as_ref().zip(course.state.active())?;
     let of = |is_meant: fn(&Turn) -> bool| {
         let meant = course.progress.iter().filter(|(_, turn)| is_meant(turn));
         let mut names: Vec<&str> = meant.filter_map(|(cluster, _)| Some(fleet.get(cluster)?.name.as_str())).collect();

@@ -241,8 +241,11 @@ impl<'a> Steering<'a> {
                 None => self.roll_back(why),
             },
         }
-        self.metric =
-            policy.metric.filter(|_| self.state.under_way().is_some_and(|rollout| rollout.phase != Phase::Halted));
+        let needs_metric = |rollout: &Rollout| match rollout.phase {
+            Phase::CatchingUp => self.progress.values().any(|turn| turn.state == TurnState::Pending),
+            phase => phase != Phase::Halted,
+        };
+        self.metric = policy.metric.filter(|_| self.state.active().is_some_and(needs_metric));
     }
 
     pub fn enter(&mut self, phase: Phase, message: String) {

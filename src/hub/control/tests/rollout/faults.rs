@@ -97,6 +97,8 @@ fn a_cluster_that_dies_at_the_end_of_its_soak_proves_nothing() {
     story.world.pass(53_000);
     story.world.agent("a").up = false;
     assert_eq!([story.after_steps(1), story.after_steps(1)], ["n o o o", "n o n o"]);
+    story.after_steps(4);
+    assert_eq!(story.world.app("web")["status"]["rollout"]["message"], "waiting for a to catch up");
 }
 
 #[test]

@@ -124,3 +124,18 @@ fn a_reading_that_is_old_or_of_another_gate_or_server_opens_no_wave() {
     story.pass_measurement(story.last_measurement());
     assert_eq!(story.images(), "n n n");
 }
+
+#[test]
+fn a_cluster_that_catches_up_passes_the_metric_too() {
+    let mut story = gated(None);
+    story.world.agent("c").up = false;
+    story.world.pass(12_000);
+    story.world.metric = Some(MetricOutcome::Passed);
+    story.pass_measurement(story.last_measurement());
+    assert_eq!((story.after_steps(2).as_str(), story.measurements()), ("n n o", 0));
+    story.world.metric = breached();
+    story.world.agent("c").up = true;
+    assert_eq!(story.after_steps(2), "n n o");
+    story.world.metric = Some(MetricOutcome::Passed);
+    assert_eq!(story.after_steps(1), "n n n");
+}
