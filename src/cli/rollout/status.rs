@@ -8,11 +8,10 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{Target, status_of};
-use crate::cli::terminal::printable;
 use crate::{
     cli::{
         admin::aligned,
-        terminal::{self, LiveText, print_line},
+        terminal::{self, LiveText, print_line, printable},
         waiting::Watched,
     },
     kinds::{APPLICATION, application::source_digest, oam::PUBLISHED},

@@ -151,8 +151,11 @@ impl<'a> Steering<'a> {
             || self.rows().nth(1).is_none() || !has_gates && self.rows().all(waves::is_scaled_to_zero);
         // An agent hands an object over only if both Applications change within seconds in its cluster.
         let hands_over = || {
-            let Difference { added, removed, .. } = Difference::of(facts.history, &self.stable, facts.newest.0);
-            added.into_iter().any(facts.is_given_up) || removed.into_iter().any(facts.is_taken_over)
+            let Difference { added, removed, changed, .. } =
+                Difference::of(facts.history, &self.stable, facts.newest.0);
+            // No other change may pass with it.
+            changed.len() == added.len() + removed.len()
+                && (added.into_iter().any(facts.is_given_up) || removed.into_iter().any(facts.is_taken_over))
         };
         let is_suspect =
             self.state.under_way().is_some() && self.progress.values().any(|turn| turn.state == TurnState::Failed);

@@ -128,7 +128,9 @@ impl<'a> Progress<'a> {
             return (Truth::False, "RenderFailed", join(self.facts.faults));
         }
         if let Some(notice) = self.rollout.as_ref().filter(|notice| notice.is_warning || self.unplaced().is_none()) {
-            return (Truth::False, notice.reason, notice.message.clone());
+            // A member may refuse the way back too.
+            let refused = self.stalled.as_ref().filter(|_| notice.is_warning).map(|words| format!("; {words}"));
+            return (Truth::False, notice.reason, format!("{}{}", notice.message, refused.unwrap_or_default()));
         }
         if let Some(unplaced) = self.unplaced() {
             return (Truth::False, self.why_unplaced(), unplaced);

@@ -1,14 +1,13 @@
 //! What stops a wave: budgets, the metric, approvals, and clusters that cannot test the candidate.
 
 use super::{Check, Member, Outcome, Run, waits};
-use crate::rollout::{Approval, MetricOutcome, Reading, health::after, metric};
-
 use crate::{
     model::{
         Timestamp, Uid,
         rollout::{Amount, Phase, Turn, TurnState},
     },
     planted::{Bug, is_planted},
+    rollout::{Approval, MetricOutcome, Reading, health::after, metric},
 };
 
 fn waits_for_metric(last: Option<Reading>) -> Check {

@@ -35,18 +35,19 @@ impl<'a> Run<'a> {
     ) -> Self {
         let difference = Difference::of(facts.history, &rollout.from, &rollout.revision);
         let is_changed = |name: &String| difference.components.contains(name.as_str());
-        let candidate =
-            facts.history.revision(&rollout.revision).map(|revision| &*revision.components).unwrap_or_default();
+        let components = |name| facts.history.revision(name).map(|revision| &*revision.components).unwrap_or_default();
+        let (stable, candidate) = (components(&rollout.from), components(&rollout.revision));
+        let added: Vec<_> = candidate.iter().filter(|new| stable.iter().all(|old| old.name != new.name)).collect();
+        let adds_pods = added.iter().any(|new| new.demand.is_some());
         // Such a cluster could report nothing, so it loses its components only when the candidate is stable.
         let is_emptied = |row: &Row| {
-            difference.added.is_empty() && candidate.iter().all(|known| !row.components.contains_key(&known.name))
+            added.is_empty()
+                && difference.added.is_empty()
+                && candidate.iter().all(|known| !row.components.contains_key(&known.name))
         };
         // A cluster in which nothing changes would pass any revision. But a new component may come to any cluster.
         let changes = |row: &Row| row.components.keys().any(is_changed) && !is_emptied(row);
         let changes_any = previous.rows.iter().any(|row| changes(row) && facts.is_same(&row.revision, &rollout.from));
-        let stable = facts.history.revision(&rollout.from).map(|revision| &*revision.components).unwrap_or_default();
-        let adds_pods =
-            candidate.iter().any(|new| new.demand.is_some() && stable.iter().all(|old| old.name != new.name));
         let is_planned = rollout.plan.is_some() && progress.values().any(|turn| turn.granted);
         let member = |row: &'a Row| {
             let cluster = facts.fleet.get(&row.cluster).filter(|cluster| !cluster.deleting && !row.only_removes())?;

@@ -205,3 +205,40 @@ fn a_cluster_that_replaces_the_first_one_runs_neither_version_of_its_job() {
     assert_eq!(runs_in_c(&mut story), [second]);
     story.expect_rest();
 }
+
+#[test]
+fn a_component_that_is_renamed_and_keeps_its_objects_is_rolled_out() {
+    let components = |name, image| {
+        let spec = json!({"replicas": 12, "template": {"spec": {"containers": [{"image": image}]}}});
+        let object = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec});
+        json!([{"name": name, "type": "k8s-objects", "properties": {"objects": [object]}}])
+    };
+    for (image, expected) in [("n", "n n n"), ("x", "o o o")] {
+        let mut story = Story::new(3, json!({}));
+        story.edit(|spec| spec["components"] = components("web", "o"));
+        story.after_steps(2);
+        story.edit(|spec| spec["components"] = components("shop", image));
+        assert_eq!(story.reached(image), 1);
+        assert_eq!((story.after_steps(2), story.replicas()), (expected.into(), vec![4; 3]));
+        assert!(story.world.ordered.is_empty());
+    }
+}
+
+#[test]
+fn a_split_reaches_all_clusters_at_once_and_no_other_change_passes_with_it() {
+    for (image, clusters) in [("o", 3), ("x", 1)] {
+        let mut story = Story::new(3, json!({}));
+        story.set_image_with("o", object("ConfigMap"));
+        story.after_steps(4);
+        let extra = story.world.app("web")["spec"]["components"][1].clone();
+        story.world.apply("other", 1, divided());
+        story.world.edit(&APPLICATION, "default", "other", |other| other["spec"]["components"] = json!([extra]));
+        story.world.settle();
+        story.edit(|spec| {
+            spec["components"] = json!([spec["components"][0]]);
+            spec["components"][0]["properties"]["image"] = image.into();
+        });
+        let rows = story.world.placement(&story.web).expect("a placement").rows;
+        assert_eq!(rows.iter().filter(|row| row.revision == "web-v3").count(), clusters);
+    }
+}

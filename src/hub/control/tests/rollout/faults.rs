@@ -56,7 +56,7 @@ fn a_refusal_counts_after_a_minute_and_unready_pods_after_ten() {
     story.set_image("n");
     story.world.agent("a").refuses = true;
     story.after_steps(1);
-    story.expect("Ready", "v2: refused in a");
+    story.expect("Ready", "v2: refused in a; web in a: ");
 
     let mut story = Story::new(2, json!({}));
     story.set_image("n");
