@@ -59,7 +59,7 @@ fn a_drill_runs_replicas_elsewhere_ends_by_itself_and_reports() {
 
     let report = hub.hanse(&["drill", "--lose", "eu", "--for-real", "--for", "35s"]);
     println!("{report}");
-    let expected = ["began a drill", "StandInsReady", "Ready without eu: 1 of 2\n  drilled/pinned"];
+    let expected = ["began a drill", "StandInsReady", "Ready without eu: 1 of 2\n  not drilled/pinned"];
     assert!(expected.iter().all(|words| report.stdout.contains(words)), "{report}");
     assert_eq!(report.status.code(), Some(1), "pinned has no other cluster");
     wait_for_pods(members[US], "drilled", 1);
