@@ -236,6 +236,30 @@ fn restore_row(fleet: &Fleet, problem: &Problem, row: &Row, hidden: &BTreeMap<St
         let keeps = Keeps { why, fits: BTreeMap::new(), yields: BTreeMap::new() };
         solution.kept.entry(row.cluster.clone()).or_insert(keeps);
     }
+    if !solution.kept.contains_key(&row.cluster) && problem.waits_with(&row.cluster).is_none() {
+        add_new_objects(problem, row, shares);
+    }
+}
+
+/// A cluster that takes an edit while its replicas do not count gets the new components without pods that go with them: its
+/// pods may name their objects.
+fn add_new_objects(problem: &Problem, row: &Row, shares: &mut BTreeMap<String, Share>) {
+    let Some(old) = problem.running.revisions.get(&row.revision) else { return };
+    let policies = Policies::read(&problem.policies).unwrap_or_default();
+    let new = problem.components.iter().filter(|new| old.iter().all(|old| old.name != new.name));
+    for component in new.filter(|new| new.pods(None).next().is_none() && may_run_twice(new)) {
+        let spread = policies.spread(&component.name);
+        let leads = |here: &&RenderedComponent| {
+            here.references.contains(&component.name) || policies.spread(&here.name) == spread
+        };
+        if let Some(leader) =
+            problem.components.iter().filter(|known| row.components.contains_key(&known.name)).find(leads)
+        {
+            shares
+                .entry(component.name.clone())
+                .or_insert(Share { replicas: None, reason: format!("where {} runs", leader.name) });
+        }
+    }
 }
 
 fn subtract(shares: &mut BTreeMap<String, Share>, component: &str, replicas: u32) {

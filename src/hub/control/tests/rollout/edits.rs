@@ -242,3 +242,14 @@ fn a_split_reaches_all_clusters_at_once_and_no_other_change_passes_with_it() {
         assert_eq!(rows.iter().filter(|row| row.revision == "web-v3").count(), clusters);
     }
 }
+
+#[test]
+fn a_cluster_that_is_back_from_a_failover_gets_the_new_objects_of_its_revision() {
+    let mut story = Story::new(3, json!({}));
+    story.world.agent("c").up = false;
+    story.after_steps(1);
+    story.world.agent("c").up = true;
+    story.world.settle();
+    story.set_image_with("n", object("ConfigMap"));
+    assert_eq!((story.after_steps(2), story.world.running("c").len()), ("n n n".into(), 2));
+}
