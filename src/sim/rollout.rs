@@ -173,8 +173,8 @@ impl Story {
             acts.iter().try_for_each(|act| self.act(*act))?;
             self.end_episode()?;
         }
-        // Stand-ins end.
-        self.until(15 * MINUTE, |story| story.promises.runs(&story.recent[0], story.replicas(&story.recent[0]), true))?;
+        // Stand-ins end; each further loss of a cluster doubles their time.
+        self.until(45 * MINUTE, |story| story.promises.runs(&story.recent[0], story.replicas(&story.recent[0]), true))?;
         // The hub collects its garbage once a minute.
         self.pass(2 * MINUTE + 5 * SECOND)?;
         self.world.check_at_rest();
@@ -299,7 +299,9 @@ impl Story {
     /// went back. After a faulty one, an earlier one serves.
     fn outcome(&self) -> Result<Spec, String> {
         let is_over = matches!(self.status.phase, None | Some(Phase::Succeeded | Phase::RolledBack));
-        if !is_over || self.status.queued.is_some() {
+        // A cluster that refuses the stable revision never catches up.
+        let is_refused = self.status.phase == Some(Phase::CatchingUp) && self.status.message.contains(": refused: ");
+        if !(is_over || is_refused) || self.status.queued.is_some() {
             return Err("the rollout does not end".into());
         }
         let allowed = match self.spec.quality() {

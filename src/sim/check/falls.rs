@@ -47,14 +47,15 @@ impl Checker {
         let after = same.map_or(0, |same| self.replicas(same));
         let left_ms =
             self.leaving.get(&(new.cluster.clone(), new.application_uid.clone())).copied().unwrap_or_default();
-        if after < before && self.divided_only && !self.departed.contains(&new.cluster) {
-            let (cluster, application) = (new.cluster.clone(), new.application_uid.clone());
-            self.falls.push(Fall { cluster, application, component: manifest.object.name.name.clone(), before, after });
-        }
         // What an edit took out may stay for long: until what takes its place is healthy.
         let was_taken_out =
             |removal: &Removal| removal.object == manifest.object && removal.reason == RemovalReason::NotInRevision;
         let is_edited = new.removals.iter().any(was_taken_out);
+        // Its replacement has another name, so `renaming` checks it.
+        if after < before && !is_edited && self.divided_only && !self.departed.contains(&new.cluster) {
+            let (cluster, application) = (new.cluster.clone(), new.application_uid.clone());
+            self.falls.push(Fall { cluster, application, component: manifest.object.name.name.clone(), before, after });
+        }
         if is_edited && before > 0 {
             self.taken_out.push((new.cluster.clone(), new.application_uid.clone(), manifest.component.clone()));
         }

@@ -10,7 +10,7 @@ use super::{
     spec::{Image, MAIN, Quality, Spec, WORKER},
 };
 use crate::{
-    model::rollout::{Phase, RolloutStatus},
+    model::rollout::{Phase, RolloutStatus, TurnState},
     sim::{
         check::IMAGE_POINTER,
         story::deployment,
@@ -313,7 +313,15 @@ impl Promises {
         let Some(image) = mains.max().filter(|image| becomes_stable && !self.vouched.contains(image)) else {
             return Ok(());
         };
-        match self.clusters.iter().filter(|cluster| cluster.is_behind(image.version)).count() {
+        // Lack of room holds no other cluster up, and has no budget.
+        let without_room = status.waves.iter().filter_map(|wave| wave.counts.get(&TurnState::NoRoom)).sum();
+        match self
+            .clusters
+            .iter()
+            .filter(|cluster| cluster.is_behind(image.version))
+            .count()
+            .saturating_sub(without_room)
+        {
             behind if behind > self.budgets.away => Err(format!("{behind} clusters without it exceed maxAway")),
             _ => self.check_failures(now_ms, image),
         }
