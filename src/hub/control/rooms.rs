@@ -90,15 +90,18 @@ impl Controller {
         }
     }
 
+    /// As [`Self::reserve`], after a report of one cluster.
     pub(super) fn reserve_in(&mut self, application: &Uid, cluster: &Uid) {
-        let being_written = self.lanes.get(application).is_some_and(|lane| lane.placement.is_some());
-        let is_certain = !being_written && self.reservations.doubted(application).is_none();
-        if !is_certain || self.claims.is_claiming(application) {
+        if self.reservations.doubted(application).is_some() || self.claims.is_claiming(application) {
             return self.reserve(application);
         }
-        let placement = self.index.placement(application);
-        let row = placement.as_ref().and_then(|placement| placement.rows.iter().find(|row| row.cluster == *cluster));
-        let reserved = row.map(|row| self.outstanding(application, row)).unwrap_or_default();
+        let written = self.lanes.get(application).and_then(|lane| lane.placement.clone());
+        let placements = [self.index.placement(application), written];
+        let rows = placements
+            .iter()
+            .flatten()
+            .filter_map(|placement| placement.rows.iter().find(|row| row.cluster == *cluster));
+        let reserved = rows.map(|row| self.outstanding(application, row)).reduce(either).unwrap_or_default();
         self.reservations.set(cluster, application, reserved);
     }
 
