@@ -4,10 +4,15 @@
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::Context;
-use tokio::task::JoinHandle;
+use serde_json::Value;
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{attached::Attached, client::Hub};
@@ -29,6 +34,8 @@ use crate::{
 /// Names, regions and sizes of the first members; further ones repeat the sizes.
 const FIRST: [(&str, usize, i64); 3] = [("eu", 3, 4000), ("us", 2, 4000), ("ap", 2, 3000)];
 const NODE_MEMORY: i64 = 8 << 30;
+/// A new leader waits up to 10 s for the agents before it decides anything.
+const DELETION: Duration = Duration::from_secs(20);
 
 /// One member cluster with its agent.
 pub struct Member {
@@ -58,6 +65,20 @@ pub fn simulated(count: usize, dir: &Path) -> anyhow::Result<Vec<Member>> {
     (0..count).map(member).collect()
 }
 
+/// The Cluster of this name. A deletion that the last run did not finish gets some seconds to end.
+async fn after_deletion(hub: &Hub, name: &str) -> anyhow::Result<Option<Value>> {
+    let deadline = Instant::now() + DELETION;
+    loop {
+        let known = hub.get(&kinds::CLUSTER, "", name).await?;
+        if known.as_ref().is_none_or(|known| known["metadata"]["deletionTimestamp"].is_null())
+            || deadline < Instant::now()
+        {
+            return Ok(known);
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 impl Member {
     fn new(name: &str, cluster: Arc<dyn Cluster>, dir: &Path) -> anyhow::Result<Self> {
         let dir = dir.join(name);
@@ -82,7 +103,7 @@ impl Member {
     pub async fn join(&mut self, hub: &Hub, urls: &[String], pin: Digest) -> anyhow::Result<()> {
         let joined = self.keep.load()?.and_then(|kept| kept.identity);
         if let Some(joined) = &joined {
-            let known = hub.get(&kinds::CLUSTER, "", &joined.cluster_name).await?;
+            let known = after_deletion(hub, &joined.cluster_name).await?;
             if known.is_some_and(|known| known["metadata"]["uid"] == joined.cluster.as_str()) {
                 return self.start(urls);
             }
