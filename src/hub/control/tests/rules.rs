@@ -320,6 +320,7 @@ proptest! {
     #[test]
     fn rule_12_no_comes_with_a_reason_for_every_candidate(turns in turns()) {
         let mut played = Played::new();
+        played.world.set_rollouts(json!({"type": "AllAtOnce"}));
         played.others = vec![("api", 2), ("mail", 5)];
         played.apply();
         played.world.settle();
